@@ -6,6 +6,7 @@ import statistics
 import time
 
 import guide
+import hints
 import stack
 from checks import (
     IN_SYNC,
@@ -890,3 +891,8 @@ def detach():
 scenario(guide.guide_nfs)
 scenario(guide.guide_mariadb)
 scenario(stack.guide_compose)
+
+
+@scenario
+def written_blocks():
+    hints.run()

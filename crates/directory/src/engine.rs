@@ -19,6 +19,7 @@
 //! | search, round | The primary's attempt to find a moment; one reading of the changed files within it |
 //! | block, run, chunk | The unit that is hashed and compared; consecutive changed blocks; the blocks of one read |
 //! | log | A large file that is written in sequence, so that a round need only read its ends |
+//! | tracked file, hint | A large file that changes in place; a range of it that the disk has written since it was read |
 //! | kept, incident | A file that was moved out of a standby's tree and not removed; the files set aside at one time |
 //!
 //! # The way of one changed file
@@ -46,6 +47,7 @@
 //! | Access that cannot leave a tree | `dir`, `roots`, `single`, `content`, `blocks`, `meta` |
 //! | Finding and recording changes | `notify`, `scan`, `open_files`, `writers`, `store`, `log`, `sqlite`, `links` |
 //! | The writer finds a moment | `serve`, `send`, `pause` |
+//! | Reading only the written blocks | `hints`, `held`, `verify` |
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
 //! | Between nodes | `wire`, `trouble`, `compare`, `recover`, `replace`, `discard`, `deletions` |
@@ -68,6 +70,8 @@ mod follow;
 #[cfg(test)]
 mod golden_tests;
 mod handle;
+mod held;
+mod hints;
 mod index;
 mod install;
 mod join;
@@ -99,6 +103,7 @@ mod staged;
 mod store;
 mod trouble;
 mod upstream;
+mod verify;
 mod whole;
 mod wire;
 mod writers;

@@ -22,6 +22,8 @@ pub struct Mount {
     pub kind: String,
     /// The source, as it was given to `mount`.
     pub source: String,
+    /// The options of the file system, which all its mounts share.
+    pub options: String,
     /// Whether writes fail, by request or after an error.
     pub read_only: bool,
 }
@@ -60,7 +62,7 @@ fn read_line(line: &[u8]) -> Option<Mount> {
     let (kind, source) = (text(fields.next()?), text(fields.next()?));
     let of_all = fields.next().map(text).unwrap_or_default();
     let read_only = has_option(&options, &["ro"]) || has_option(&of_all, &["ro", "emergency_ro", "shutdown"]);
-    Some(Mount { id, parent, disk, root, directory, kind, source, read_only })
+    Some(Mount { id, parent, disk, root, directory, kind, source, options: of_all, read_only })
 }
 
 /// The mounts on a directory, lowest first and the visible one last.
@@ -147,7 +149,7 @@ mod tests {
     fn mount(id: u64, parent: u64, directory: &str) -> Mount {
         let (root, directory) = (PathBuf::from("/"), PathBuf::from(directory));
         let (kind, source) = ("ext4".to_owned(), "/dev/sda1".to_owned());
-        Mount { id, parent, disk: (8, 1), root, directory, kind, source, read_only: false }
+        Mount { id, parent, disk: (8, 1), root, directory, kind, source, options: String::new(), read_only: false }
     }
 
     #[test]

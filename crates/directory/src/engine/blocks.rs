@@ -5,7 +5,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
+use hastmon_sys::program::now;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
@@ -22,6 +24,12 @@ const MAX_BLOCKS: u64 = 1 << 20;
 pub(super) const MIN_CHUNK: u64 = 64 << 10;
 /// The size of one of the two halves of a [`Cache`]. The cache can exceed both by the hashes of one file.
 const CACHE_BYTES: usize = 16 << 20;
+/// The same for tracked files. It is enough for 256 GB of a server's tables, or for 32 files of any size.
+const TRACKED_CACHE_BYTES: usize = 256 << 20;
+/// The hashes and hints of a file are kept for at least this long after its last change, which covers a nightly job.
+pub(super) const KEPT_TIME: Duration = Duration::from_hours(25);
+/// Direct I/O needs this alignment of offsets, lengths and memory.
+const ALIGNMENT: usize = 4096;
 
 type Hash = u128;
 /// The hash of a block that the standby does not have. No real block has it, so such a block is always sent.
@@ -59,6 +67,8 @@ pub(super) struct Chunk {
     /// The ranges of the file that have data. If the chunk is one hole, `bytes` is not used.
     extents: Vec<Range<u64>>,
     bytes: Vec<u8>,
+    /// The chunk begins at this index of `bytes`, which is aligned. There is room to round its end up, too.
+    start: usize,
 }
 
 impl Chunk {
@@ -68,7 +78,8 @@ impl Chunk {
             self.bytes.clear();
         }
         if !self.extents.is_empty() {
-            self.bytes.resize(length(self.range.end - self.range.start)?, 0);
+            self.bytes.resize(length(self.range.end - self.range.start)? + 2 * ALIGNMENT, 0);
+            self.start = self.bytes.as_ptr().addr().wrapping_neg() % ALIGNMENT;
         }
         Ok(())
     }
@@ -79,7 +90,7 @@ impl Chunk {
 
     /// Converts a range of the file into the matching range of `bytes`.
     fn within(&self, place: &Range<u64>) -> io::Result<Range<usize>> {
-        Ok(length(place.start - self.range.start)?..length(place.end - self.range.start)?)
+        Ok(self.start + length(place.start - self.range.start)?..self.start + length(place.end - self.range.start)?)
     }
 
     fn bytes_at(&self, place: &Range<u64>) -> io::Result<&[u8]> {
@@ -97,10 +108,18 @@ impl Chunk {
         let places = if is_sparse { extents(file, range.clone())? } else { vec![range.clone()] };
         self.reset(range, places.clone())?;
         for place in places {
-            let bytes = self.bytes_at_mut(&place)?;
-            match file.read_exact_at(bytes, place.start) {
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => bytes.fill(0),
-                other => other?,
+            let end =
+                if place.end == self.range.end { place.end.next_multiple_of(ALIGNMENT as u64) } else { place.end };
+            let mut at = place.start;
+            while at < place.end {
+                let rest = self.bytes_at_mut(&(at..end))?;
+                match file.read_at(rest, at)? {
+                    0 => {
+                        rest.fill(0);
+                        break;
+                    }
+                    count => at += count as u64,
+                }
             }
         }
         Ok(())
@@ -159,7 +178,7 @@ pub(super) fn copy(from: &File, to: &File, range: Range<u64>, old_size: u64) -> 
 
 /// The hashes of the blocks of one file.
 pub(super) struct Hashes {
-    /// Random for each connection, so that no user can prepare two blocks with the same hash.
+    /// Random and secret, so that no user can prepare two blocks with the same hash.
     seed: u64,
     block: u64,
     size: u64,
@@ -195,6 +214,10 @@ impl Hashes {
 
     pub(super) const fn size(&self) -> u64 {
         self.size
+    }
+
+    pub(super) const fn is_comparable_with(&self, other: &Self) -> bool {
+        self.seed == other.seed && self.block == other.block
     }
 
     /// Identifies the whole content.
@@ -272,6 +295,18 @@ impl Hashes {
         Ok(runs)
     }
 
+    /// The blocks of a chunk that do not match their hashes. The chunk must have been read without regard to holes.
+    pub(super) fn differences(&self, chunk: &Chunk) -> io::Result<Vec<Range<u64>>> {
+        let mut different = Vec::new();
+        for at in chunk.range.clone().step_by(length(self.block)?) {
+            let place = at..chunk.range.end.min(at.saturating_add(self.block));
+            if self.all.get(length(at / self.block)?) != Some(&xxh3_128_with_seed(chunk.bytes_at(&place)?, self.seed)) {
+                different.push(place);
+            }
+        }
+        Ok(different)
+    }
+
     /// Hashes a whole file. It stops with an error when `goes_on` no longer holds.
     pub(super) fn read(
         &mut self,
@@ -309,20 +344,34 @@ impl Hashes {
 }
 
 /// The block hashes of the most recently changed files, by each file's ID, each with a value that the caller chooses.
-/// New entries go to `recent`. When that is full, it becomes `older`, whose entries are dropped.
+/// New entries go to `recent`. When that is full or old, it becomes `older`, whose entries are dropped.
 pub(super) struct Cache<T> {
     recent: BTreeMap<u64, (Hashes, T)>,
     recent_bytes: usize,
     older: BTreeMap<u64, (Hashes, T)>,
+    max_bytes: usize,
+    began: Duration,
 }
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        Self { recent: BTreeMap::new(), recent_bytes: 0, older: BTreeMap::new() }
+        Self { recent: BTreeMap::new(), recent_bytes: 0, older: BTreeMap::new(), max_bytes: CACHE_BYTES, began: now() }
     }
 }
 
 impl<T> Cache<T> {
+    pub(super) fn for_tracked_files() -> Self {
+        Self { max_bytes: TRACKED_CACHE_BYTES, ..Self::default() }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &Hashes, &T)> {
+        self.recent.iter().chain(&self.older).map(|(id, (hashes, facts))| (*id, hashes, facts))
+    }
+
+    pub(super) fn into_entries(self) -> impl Iterator<Item = (u64, (Hashes, T))> {
+        self.older.into_iter().chain(self.recent)
+    }
+
     fn bytes_of(hashes: &Hashes) -> usize {
         /// The estimated memory of one entry besides its hashes: its node in the map, and its file name.
         const OVERHEAD: usize = 400;
@@ -339,8 +388,8 @@ impl<T> Cache<T> {
         self.take(id);
         self.recent_bytes += Self::bytes_of(&hashes);
         self.recent.insert(id, (hashes, facts));
-        if self.recent_bytes > CACHE_BYTES {
-            (self.older, self.recent_bytes) = (std::mem::take(&mut self.recent), 0);
+        if self.recent_bytes > self.max_bytes || now() > self.began + KEPT_TIME {
+            (self.older, self.recent_bytes, self.began) = (std::mem::take(&mut self.recent), 0, now());
         }
     }
 }

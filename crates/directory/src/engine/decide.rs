@@ -78,8 +78,16 @@ pub(super) struct Record {
     /// leaves the cache, so it never replaces a standby's.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) damaged: BTreeSet<u32>,
+    /// The offset at which a tracked file was found to differ from its hashes, or 0. A standby may lack a write until it
+    /// has reached this offset. The copy uses no more hints until an operator rebuilds it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) missed_hint: u64,
     /// A user or group that owns files on the primary, and that this host lacks.
     pub(super) unknown_owner: Option<String>,
+}
+
+pub(super) const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The result of comparing the files of a copy that has no common history with the primary.
@@ -162,6 +170,15 @@ impl Record {
         0
     }
 
+    /// Whether the present term of `primary` has begun with exactly this copy's files. `stopped_at` is the offset of the
+    /// last moment after the service had stopped, if this copy has one.
+    pub(super) fn was_handed_to(&self, primary: &Self, stopped_at: Option<u64>) -> bool {
+        let [.., previous, present] = primary.terms.as_slice() else { return false };
+        previous.branch.id == self.source
+            && self.damaged.is_empty()
+            && [Some(self.whole), Some(present.whole), stopped_at] == [Some(self.offset); 3]
+    }
+
     /// Decides whether this copy may follow `primary`, by the rules that all kinds of data share ([`authorize`]).
     /// `likeness` is the result of comparing the files. If the copies have a common history, only their newly added
     /// trees were compared.
@@ -214,6 +231,12 @@ impl Record {
         if is_rebuilt || self.family != primary.family {
             (self.terms, self.offset, self.whole) = (Vec::new(), 0, 0);
             self.mark_partial();
+        }
+        if self.whole < primary.missed_hint {
+            self.mark_partial();
+        }
+        if joining.approval.act == Act::Clone {
+            self.missed_hint = 0;
         }
         self.added.retain(|tree| !primary.identities.contains_key(tree));
         self.whole = self.whole.min(joining.shared);

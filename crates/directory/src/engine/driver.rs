@@ -198,6 +198,8 @@ impl Driver {
     fn suspend(&mut self, store: &mut Store) {
         (*self.shared.scanner(), self.pull, self.has_passed) = (Scanner::default(), None, false);
         (store.is_ready, store.is_recording) = (false, false);
+        store.stopped_at = None;
+        self.shared.hints.stop();
         store.feeds.clear();
         store.problems.clear();
         store.stranded.clear();
@@ -242,8 +244,10 @@ impl Driver {
         // When a standby is ordered to lead, it notes up to which offset its files are intact. Files that vanish later
         // were deleted by the starting service, and do not count as lost.
         let was_leading = std::mem::replace(&mut self.was_leading, matches!(order.goal, Goal::Lead { .. }));
+        shared.hints.set_distrusted(store.record.missed_hint > 0);
         if self.was_leading && !was_leading && !store.record.is_writer {
             store.record.whole = store.record.whole.min(intact_until(&store.index));
+            lock(&shared.held).hand_to(&shared.hints, &store);
         }
         if self.was_leading != was_leading {
             self.leads_intact = self.was_leading && self.has_passed && identity::emptied(&store).is_none();
@@ -292,7 +296,7 @@ impl Driver {
         }
         if !store.is_recording && self.fault.is_none() {
             store.adopt();
-            store.is_recording = true;
+            (store.is_recording, store.stopped_at) = (true, None);
         }
     }
 
@@ -311,9 +315,11 @@ impl Driver {
             self.answers.full_pass = Some(request.number);
             if request.is_last && store.record.is_writer {
                 self.has_failed_disk = identity::has_failed_disk(store);
-                store.has_news |= std::mem::take(&mut store.has_skipped);
+                // Only a moment after the stop proves that two copies of a data directory are equal.
+                let has_database = store.is_recording && !store.databases.directories(&store.index).is_empty();
+                store.has_news |= std::mem::take(&mut store.has_skipped) || has_database;
                 store.commit();
-                store.is_recording = false;
+                (store.is_recording, store.stopped_at) = (false, Some(store.record.offset));
             }
         }
     }

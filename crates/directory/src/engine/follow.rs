@@ -1,10 +1,11 @@
 //! The standby's side: asks the primary for moments, and installs each one whole.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
+use std::io::{self, ErrorKind, Read as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use hastmon_parts::job::Job;
@@ -23,8 +24,8 @@ use super::stage::Stage;
 use super::store::{MAX_CHANGED, Store};
 use super::trouble::{Failure, PATIENCE, Trouble};
 use super::upstream::{ChangeSignal, Common, Connection, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone};
-use super::wire::{End, Hello, Link, Listed, MomentRequest, Peer, Rename, Request};
-use super::{lock, random, recover, whole};
+use super::wire::{End, Hello, Link, Listed, Moment, MomentRequest, Peer, Rename, Request};
+use super::{held, lock, random, recover, whole};
 
 /// The pause before asking again for a moment that could not be found or used.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -74,6 +75,8 @@ struct Receiver {
     /// The number of wanted names that the primary has not sent yet.
     queued: usize,
     stage: Stage,
+    /// The last piece, if more are queued. It is installed while the next one arrives.
+    piece: Option<Stage>,
     hard_links: HardLinks,
     packaged: Packaged,
     /// The local changes that wait for the end of an installation of packages.
@@ -105,7 +108,7 @@ impl Receiver {
             wants,
             is_piece,
         }))?;
-        let received = self.stage.receive(&shared, &self.peer, &mut self.link, &self.common, is_piece);
+        let received = self.receive(is_piece)?;
         match received {
             Ok(End::NoMoment(..)) => lock(&shared.progress).request = None,
             _ => *lock(&shared.progress) = Transfers::default(),
@@ -116,17 +119,39 @@ impl Receiver {
         };
         self.queued = 0;
         let outcome = match end {
-            End::Moment { offset, is_whole, has_paused } => self.install_moment(offset, is_whole, has_paused)?,
+            End::Moment(moment) => self.install_moment(moment)?,
             End::NoMoment(key, trouble) => Outcome::NoMoment(key, trouble),
-            End::Piece(left) => {
-                self.queued = left;
+            End::Piece(0) => {
                 self.install(None)?;
+                Outcome::Unfinished(Duration::ZERO)
+            }
+            End::Piece(left) => {
+                (self.queued, self.piece) = (left, Some(self.stage.split_off(&shared)));
                 Outcome::Unfinished(Duration::ZERO)
             }
             End::Overflow(renames) => self.list_again(&renames)?,
         };
         self.wants.append(&mut self.stage.end_request());
         Ok(outcome)
+    }
+
+    /// Stages the answer to a request, and installs the last piece meanwhile. The outer error is that of the installation.
+    fn receive(&mut self, is_piece: bool) -> Result<Result<End, Failure>, Failure> {
+        let Self { shared, peer, link, common, stage, hard_links, approval, .. } = self;
+        let mut receive = || stage.receive(shared, peer, link, common, is_piece);
+        let Some(mut piece) = self.piece.take() else { return Ok(receive()) };
+        let (received, installed) = thread::scope(|scope| {
+            let installer = thread::Builder::new().spawn_scoped(scope, || {
+                let has_copied = whole::keep(shared, peer, &piece)?;
+                piece.install(shared, peer, hard_links, None, approval).map(|_| has_copied)
+            })?;
+            io::Result::Ok((receive(), installer.join().map_err(|_| ErrorKind::Other)?))
+        })?;
+        if installed? {
+            self.listing = Listing::Due;
+        }
+        self.wants.append(&mut piece.end_request());
+        Ok(received)
     }
 
     /// Whether a tree that the primary can send has not been copied completely.
@@ -171,11 +196,19 @@ impl Receiver {
     }
 
     /// Installs the staged frames as the moment at `offset`, unless a file must be sent again first.
-    fn install_moment(&mut self, offset: u64, is_whole: bool, has_paused: bool) -> Result<Outcome, Failure> {
+    fn install_moment(&mut self, moment: Moment) -> Result<Outcome, Failure> {
+        let Moment { offset, is_whole, has_paused, is_last, method } = moment;
         let (primary, whole) = (self.primary.clone(), (is_whole && self.has_all_trees).then_some(offset));
         let reached = Reached { primary, offset, whole, is_moment: true, unknown_owner: self.stage.owners.stranger() };
         if self.install(Some(reached))? {
-            self.shared.store().obstacle = None;
+            let mut store = self.shared.store();
+            (store.obstacle, store.stopped_at, store.method) = (None, is_last.then_some(offset), method);
+            let mut access = store.access();
+            drop(store);
+            let damaged = lock(&self.shared.held).verify(&mut access);
+            if let Some(key) = damaged {
+                held::refetch(&mut *store_to_install(&self.shared, &self.peer)?, &key)?;
+            }
             if self.stage.set_aside.is_none() || self.shared.store().record.knows_deletions_of.is_none() {
                 // After an error, the next moment asks again.
                 self.stage.set_aside = recover::learn_deletions(&self.shared, &self.peer.node, &mut self.link).ok();
@@ -190,7 +223,7 @@ impl Receiver {
     /// all names again. A large directory that was renamed is first renamed here too, so that its files are not sent
     /// again.
     fn list_again(&mut self, renames: &[Rename]) -> io::Result<Outcome> {
-        (self.stage, self.listing) = (Stage::new(self.seed), Listing::Due);
+        (self.stage, self.listing) = (Stage::new(self.seed, &self.shared), Listing::Due);
         self.wants.clear();
         let mut store = store_to_install(&self.shared, &self.peer)?;
         if renames.iter().any(|rename| store.index.below(&rename.from).nth(MAX_CHANGED / 4).is_some()) {
@@ -317,7 +350,9 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(shared: &Arc<Shared>, peer: Arc<Peer>, connection: Connection, approval: Approval) -> Self {
-        let (Connection { link, signal, hello }, seed) = (connection, random());
+        let Connection { link, signal, hello } = connection;
+        let seed = hello.seed.unwrap_or_else(random);
+        lock(&shared.held).seed = seed;
         *lock(&shared.progress) = Transfers::default();
         let mut primary = hello.record.clone();
         primary.identities.retain(|tree, _| !hello.lost.contains(tree));
@@ -333,7 +368,8 @@ impl Follower {
             listing: Listing::Due,
             wants: BTreeMap::new(),
             queued: 0,
-            stage: Stage::new(seed),
+            stage: Stage::new(seed, shared),
+            piece: None,
             hard_links: HardLinks::of(&shared.store().index),
             packaged: Packaged::default(),
             postponed: BTreeSet::new(),

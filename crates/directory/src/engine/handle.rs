@@ -13,6 +13,7 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::decide::Record;
 use super::driver::{Desk, Driver, Mailbox, Order, summarize};
+use super::hints::Hints;
 use super::log::Log;
 use super::roots::Roots;
 use super::shared::Shared;
@@ -49,8 +50,8 @@ fn open(setup: ReplicaSetup, trees: &[Tree]) -> io::Result<Handle> {
     record.added.retain(|tree| roots.of(tree).is_ok());
     let (mark, streams) = (mark(&setup.resource, &setup.node), setup.channel.listen(SERVICE));
     let store = Mutex::new(Store::new(roots.clone(), record.clone(), log));
-    let (scanner, staging, progress) = Default::default();
-    let shared = Arc::new(Shared { setup, roots, mark, store, scanner, staging, progress });
+    let ((scanner, staging, progress, held), hints) = (Default::default(), Hints::new(&setup.state_dir));
+    let shared = Arc::new(Shared { setup, roots, mark, store, scanner, staging, progress, hints, held });
     let desk =
         Mutex::new(Desk { report: summarize(&record, shared.is_serving()), reported_at: now(), ..Desk::default() });
     let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;

@@ -138,7 +138,9 @@ impl Pull {
             store.set(key, Some(joining.classify(entry)));
         });
         if store.record.source != theirs.source {
-            whole::distrust_versions(&mut store);
+            if !store.record.was_handed_to(theirs, store.stopped_at) {
+                whole::distrust_versions(&mut store);
+            }
             let Store { record, index, .. } = &mut *store;
             record.give_up(index);
         }
@@ -151,6 +153,7 @@ impl Pull {
         store.feeds.clear();
         store.save().map_err(|error| error.to_string())?;
         drop(store);
+        shared.hints.stop();
         self.needs_comparison = false;
         let peer = Arc::clone(&self.peer);
         self.follower = Some(Follower::new(shared, peer, connection, joining.approval));

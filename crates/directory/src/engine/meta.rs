@@ -114,15 +114,17 @@ enum Holder<'a> {
 }
 
 fn attribute_names(holder: Holder<'_>) -> io::Result<Vec<Vec<u8>>> {
-    let mut list = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
-    let listed = match holder {
-        Holder::Open(file) => fs::flistxattr(file, spare_capacity(&mut list)),
-        Holder::Special(path) => fs::llistxattr(path, spare_capacity(&mut list)),
+    let read = |list: &mut [u8]| match holder {
+        Holder::Open(file) => fs::flistxattr(file, list),
+        Holder::Special(path) => fs::llistxattr(path, list),
     };
-    match listed {
-        Ok(_) | Err(Errno::NOTSUP) => {}
-        Err(error) => return Err(error.into()),
+    // Most files have none. The kernel clears as much memory as the caller offers, so the first call offers none.
+    if matches!(read(&mut []), Ok(0) | Err(Errno::NOTSUP)) {
+        return Ok(Vec::new());
     }
+    let mut list = vec![0; MAX_ATTRIBUTE_BYTES];
+    let length = read(&mut list)?;
+    list.truncate(length);
     Ok(list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_parts::job::Job;
@@ -100,7 +101,7 @@ pub(super) struct OpenFiles {
     /// The copy's offset when the names of the `written` files were last looked up. While both stay the same, the names
     /// do too.
     offset: u64,
-    written: Written,
+    pub(super) written: Arc<Written>,
     files: BTreeMap<Key, OpenFile>,
     /// The new names for which no close was notified: those since the last survey began, and those from before. Some
     /// programs give an open file a second name, remove the first, and go on writing. Those writes cause no
@@ -175,8 +176,8 @@ impl OpenFiles {
 
     /// Finds the names of the written files. That reads the whole index, so it is skipped if nothing has changed.
     fn look_up(&mut self, store: &Store, written: Written) {
-        let is_unchanged = written == self.written && (written.is_empty() || store.record.offset == self.offset);
-        (self.written, self.offset) = (written, store.record.offset);
+        let is_unchanged = written == *self.written && (written.is_empty() || store.record.offset == self.offset);
+        (self.written, self.offset) = (Arc::new(written), store.record.offset);
         if is_unchanged {
             return;
         }

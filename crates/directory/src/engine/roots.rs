@@ -11,6 +11,7 @@ use std::time::Duration;
 use hastmon_parts::exclude::Excludes;
 use hastmon_parts::packages;
 use hastmon_sys::place::Place;
+use hastmon_sys::program::now;
 use rustix::io::Errno;
 
 use super::decide::{Identity, Record};
@@ -18,6 +19,11 @@ use super::dir::{Dir, Stat, if_present};
 use super::key::Key;
 use super::single;
 use crate::{Tree, servers};
+
+/// An [`Access`] keeps this many directories open, and begins at the tree's path again after this time. It so notices a
+/// replaced tree or a moved directory during long work.
+const MAX_OPEN: usize = 16;
+const MAX_OPEN_TIME: Duration = Duration::from_millis(5);
 
 pub(super) fn other_mount() -> io::Error {
     let text = "it is another file system. Exclude it, or mount it elsewhere with its own directory line";
@@ -139,23 +145,27 @@ impl Roots {
     }
 }
 
-/// Opens the directories of the trees for one piece of work. It keeps the last directory open, because the next name is
-/// usually in it.
+/// Opens the directories of the trees for one piece of work. It keeps the last directory and those above it open, because
+/// the next name is usually nearby.
 pub(super) struct Access {
     pub(super) roots: Roots,
     pub(super) identities: BTreeMap<Key, Identity>,
-    last: Option<(Key, Dir)>,
+    /// The open directories from the top of a tree downward.
+    open: Vec<(Key, Dir)>,
+    /// The mount of that top, and when it was opened.
+    mount: (u64, u32, u32),
+    opened: Duration,
 }
 
 impl Access {
     pub(super) const fn new(roots: Roots, identities: BTreeMap<Key, Identity>) -> Self {
-        Self { roots, identities, last: None }
+        Self { roots, identities, open: Vec::new(), mount: (0, 0, 0), opened: Duration::ZERO }
     }
 
-    /// Closes the last directory. Call this after a directory was renamed or removed, because its key may now mean
-    /// another one.
+    /// Closes all directories. Call this after a directory was renamed or removed, because its key may now mean another
+    /// one.
     pub(super) fn forget(&mut self) {
-        self.last = None;
+        self.open.clear();
     }
 
     /// Whether the tree of a file was unmounted or replaced.
@@ -168,30 +178,44 @@ impl Access {
     /// Opens a directory without following a link or entering another mount. A tree that was replaced gives an error,
     /// so that its files never look deleted.
     pub(super) fn directory(&mut self, key: &Key) -> io::Result<Dir> {
-        if let Some((_, dir)) = self.last.as_ref().filter(|(last, _)| last == key) {
+        if let Some((_, dir)) = self.open.last().filter(|(last, _)| last == key) {
             return Ok(dir.clone());
         }
+        if now() > self.opened + MAX_OPEN_TIME {
+            self.forget();
+        }
+        while self.open.pop_if(|(above, _)| above != key && !key.is_within(above)).is_some() {}
+        let (mut reached, mut dir) = match self.open.last() {
+            Some(last) => last.clone(),
+            None => self.open_top(key)?,
+        };
+        for name in key.names().skip(reached.names().count()) {
+            (reached, dir) = (reached.join(name), dir.enter(name)?);
+            if Stat::of(&dir)?.mount() != self.mount {
+                return Err(other_mount());
+            }
+            self.open.truncate(MAX_OPEN - 1);
+            self.open.push((reached.clone(), dir.clone()));
+        }
+        Ok(dir)
+    }
+
+    fn open_top(&mut self, key: &Key) -> io::Result<(Key, Dir)> {
         let root = self.roots.of(key)?;
         let top = if_present(open_path(&root.top))?;
         let stat = top.as_ref().map(Stat::of).transpose()?;
         if stat.map(|stat| stat.inode()) != self.identities.get(&root.key).and_then(|known| known.directory) {
             return Err(io::Error::other("the directory was unmounted or replaced"));
         }
-        let (mut dir, stat) = top.zip(stat).ok_or(Errno::NOENT)?;
-        for name in key.names() {
-            dir = dir.enter(name)?;
-            if Stat::of(&dir)?.mount() != stat.mount() {
-                return Err(other_mount());
-            }
-        }
-        self.last = Some((key.clone(), dir.clone()));
-        Ok(dir)
+        let (dir, stat) = top.zip(stat).ok_or(Errno::NOENT)?;
+        (self.open, self.mount, self.opened) = (vec![(root.key.clone(), dir.clone())], stat.mount(), now());
+        Ok((root.key.clone(), dir))
     }
 
     /// The directory that has a file, and its name there.
     pub(super) fn locate<'k>(&mut self, key: &'k Key) -> io::Result<(Dir, &'k [u8])> {
         let (parent, name) = key.split();
-        match &self.last {
+        match self.open.last() {
             _ if parent.is_empty() => Ok((self.directory(key)?, b".")),
             Some((last, dir)) if last.bytes() == parent => Ok((dir.clone(), name)),
             _ => Ok((self.directory(&key.parent())?, name)),

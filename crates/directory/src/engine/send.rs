@@ -9,11 +9,13 @@ mod output;
 mod pace;
 mod relations;
 mod tablespaces;
+mod transfer;
 mod write_pattern;
 mod writeback;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_sys::program::{now, sleep};
@@ -25,12 +27,13 @@ use self::relations::Relations;
 use super::dir::if_present;
 use super::index::{Entry, Kind};
 use super::key::Key;
+use super::lock;
 use super::pause::{self, MAX_PAUSE, Pause};
 use super::roots::Access;
 use super::shared::Shared;
 use super::store::{Cause, MAX_CHANGED, superseded};
 use super::trouble::Trouble;
-use super::wire::{End, Frame, Link, MomentRequest, Rename};
+use super::wire::{End, Frame, Link, Moment, MomentRequest, Rename};
 use super::writers::{Writers, disks_of};
 
 /// A piece of a first copy ends after this many names or bytes. An interruption loses one piece, and each costs some syncs.
@@ -49,7 +52,10 @@ const MAX_PAUSED_FILES: usize = 8;
 /// The state of the trees after the pending notifications have been handled.
 enum Drain {
     /// Nothing has changed since the last round, and the trees have this offset.
-    Quiet(u64),
+    Quiet {
+        offset: u64,
+        is_last: bool,
+    },
     Changed,
     /// Changes may have been missed, until a directory has been read or a full pass has ended.
     Unsure,
@@ -99,8 +105,8 @@ pub(super) struct Sender {
 
 impl Sender {
     pub(super) fn new(shared: &Shared, feed: u64) -> Self {
-        let (queue, again, files, relations, tablespaces) = Default::default();
-        let pace = Pace::new(shared.roots.max_lag());
+        let (queue, again, relations, tablespaces) = Default::default();
+        let (files, pace) = (Files::new(shared.hints.clone(), feed), Pace::new(shared.roots.max_lag()));
         Self { feed, queue, prepared: 0, again, files, relations, tablespaces, pace, requested_passes: 0 }
     }
 
@@ -111,6 +117,7 @@ impl Sender {
             return Err(superseded());
         }
         self.files.writeback.exchange(&mut store);
+        self.files.written = Arc::clone(&shared.scanner().open_files.written);
         self.files.begin(request.seed, &request.wants);
         self.enqueue(request.wants.into_iter().map(|(key, _)| (store.index.get(&key), key)).collect());
         drop(store);
@@ -121,16 +128,31 @@ impl Sender {
         let damaged = self.files.writeback.finish(&mut access);
         self.files.writeback.exchange(&mut shared.store());
         let end = match (end?, damaged.first()) {
-            (End::Moment { .. }, Some(key)) => End::NoMoment(key.clone(), Trouble::Error(writeback::DAMAGED.into())),
+            (End::Moment(_), Some(key)) => End::NoMoment(key.clone(), Trouble::Error(writeback::DAMAGED.into())),
+            (End::Moment(moment), None) => {
+                End::Moment(Moment { method: shared.hints.describe(&|key| shared.roots.show(key)), ..moment })
+            }
             (end, _) => end,
         };
         self.again.extend(damaged);
-        if matches!(end, End::Moment { .. }) {
+        if matches!(end, End::Moment(_)) {
             self.files.end_moment();
             self.tablespaces.clear();
         }
         output.frame(&Frame::End(end))?;
-        output.flush()
+        output.flush()?;
+        self.files.verify(&mut access).map_or(Ok(()), |key| distrust_hints(shared, &key))
+    }
+
+    /// Call this when the connection has ended. After a stop, the hashes describe this node's files too, and it keeps
+    /// them for its time as a standby.
+    pub(super) fn close(self, shared: &Shared) {
+        let mut store = shared.store();
+        store.feeds.remove(&self.feed);
+        shared.hints.leave(self.feed);
+        if store.record.is_writer && store.stopped_at.is_some() {
+            self.files.hold_hashes(&store.index, &mut lock(&shared.held));
+        }
     }
 
     /// Queues names in the order in which the standby can reuse most of its files. Directories and renamed files come
@@ -233,7 +255,7 @@ impl Sender {
             end = paused.unwrap_or(end);
             output.frame(&Frame::Paused(culprit, length))?;
         }
-        let has_found = matches!(end, End::Moment { .. });
+        let has_found = matches!(end, End::Moment(_));
         self.pace.finish(now(), &search.effort, has_found);
         if self.files.confirms {
             self.pace.finish_confirming(now(), search.confirming);
@@ -255,7 +277,7 @@ impl Sender {
     ) -> io::Result<(Option<End>, Duration)> {
         let end = self.search(shared, output, &mut Search::default(), Some(&pause))?;
         let end = match end {
-            End::Moment { offset, is_whole, .. } => Some(End::Moment { offset, is_whole, has_paused: true }),
+            End::Moment(moment) => Some(End::Moment(Moment { has_paused: true, ..moment })),
             End::NoMoment(_, Trouble::NoMoment | Trouble::Overrun) => None,
             other => Some(other),
         };
@@ -278,14 +300,11 @@ impl Sender {
             trouble = Trouble::NoMoment;
             match self.drain(shared, round)? {
                 Drain::Overflow(renames) => return Ok(End::Overflow(renames)),
-                Drain::Quiet(offset) => {
+                Drain::Quiet { offset, is_last } => {
                     if self.read_tablespaces(shared, output, search)? && self.complete_readings(output, search)? {
                         search.effort.add_round(output.busy_time().saturating_sub(began));
-                        return Ok(End::Moment {
-                            offset,
-                            is_whole: self.files.unconfirmed.is_empty(),
-                            has_paused: false,
-                        });
+                        let is_whole = self.files.unconfirmed.is_empty();
+                        return Ok(End::Moment(Moment { offset, is_whole, is_last, ..Moment::default() }));
                     }
                 }
                 Drain::Unsure if self.queue.is_empty() => {
@@ -339,7 +358,8 @@ impl Sender {
         let feed = store.feeds.get_mut(&self.feed).ok_or_else(superseded)?;
         let mut changed = std::mem::take(&mut feed.changed);
         if changed.has_overflowed || self.files.changed_names() > 2 * MAX_CHANGED {
-            (self.queue, self.files, self.relations) = Default::default();
+            (self.queue, self.relations) = Default::default();
+            self.files = Files::new(shared.hints.clone(), self.feed);
             return Ok(Drain::Overflow(std::mem::take(&mut feed.renames)));
         }
         self.relations.select(&store, &mut changed.keys, &mut again, is_sure && !is_moving);
@@ -347,7 +367,8 @@ impl Sender {
         if changed.is_empty() && again.is_empty() && self.queue.is_empty() && is_sure {
             store.feeds.get_mut(&self.feed).ok_or_else(superseded)?.renames.clear();
             store.commit();
-            return Ok(Drain::Quiet(store.record.offset));
+            let offset = store.record.offset;
+            return Ok(Drain::Quiet { offset, is_last: store.stopped_at == Some(offset) });
         }
         let mut names = again;
         for (key, installed) in changed.keys {
@@ -443,6 +464,24 @@ impl Sender {
         }
         Ok(is_unchanged)
     }
+}
+
+/// Ends the use of hints after one was missed. All tracked files get new versions, and the standbys must connect again.
+/// They then count as partial until they have compared those files.
+fn distrust_hints(shared: &Shared, key: &Key) -> io::Result<()> {
+    let mut store = shared.writer()?;
+    let path = shared.roots.show(key);
+    let _ = writeln!(
+        io::stderr(),
+        "the kernel has not reported a write to {path}, so large files are read whole from now on"
+    );
+    shared.hints.set_distrusted(true);
+    let tracked = shared.hints.stop();
+    store.revise(&|entry| tracked.contains(&entry.inode), &mut |store, key, entry| store.renew(key, entry));
+    (store.record.missed_hint, store.has_news, store.stopped_at) = (store.record.offset + 1, true, None);
+    store.feeds.clear();
+    store.commit();
+    Err(io::Error::other(format!("{path} must be compared again")))
 }
 
 /// Suspends the processes that write to the files which have most delayed this search. This is the last resort for

@@ -15,7 +15,7 @@ use super::send::Sender;
 use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
 use super::wire::{Hello, Link, Listed, OLDEST_PEER, Request};
-use super::{compare, discard, random, recover};
+use super::{compare, discard, lock, random, recover};
 
 pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
     for stream in streams {
@@ -28,10 +28,11 @@ pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
 pub(super) fn spawn(shared: Arc<Shared>, socket: UnixStream) -> io::Result<()> {
     let mut session = Session { shared, link: Link::new(socket)?, feed: random() };
     let work = move || {
-        if let Err(error) = session.run() {
+        let mut sender = Sender::new(&session.shared, session.feed);
+        if let Err(error) = session.run(&mut sender) {
             let _ = session.link.send(&Err::<(), _>(error.to_string()));
         }
-        session.shared.store().feeds.remove(&session.feed);
+        sender.close(&session.shared);
     };
     thread::Builder::new().spawn(work).map(drop)
 }
@@ -44,9 +45,8 @@ struct Session {
 
 impl Session {
     /// Answers requests until the stream ends, or becomes a signal.
-    fn run(&mut self) -> io::Result<()> {
-        let (shared, mut sender) = (&*self.shared, Sender::new(&self.shared, self.feed));
-        let mut replacement = Replacement::default();
+    fn run(&mut self, sender: &mut Sender) -> io::Result<()> {
+        let (shared, mut replacement) = (&*self.shared, Replacement::default());
         loop {
             let Ok(request) = serde_json::from_slice(&self.link.line()?) else {
                 return Err(io::Error::other(format!(
@@ -101,6 +101,7 @@ impl Session {
             files: store.index.files(),
             excludes: roots.clone().map(|root| (root.key.clone(), root.tree.options.excludes.clone())).collect(),
             sends_moments: true,
+            seed: Some(lock(&self.shared.held).seed),
             lost: roots.map(|root| root.key.clone()).filter(|tree| access.is_lost(tree)).collect(),
         })
     }

@@ -1,11 +1,13 @@
 //! The state that the threads of a copy share.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use hastmon_parts::marker::Marker;
 use hastmon_parts::replica::ReplicaSetup;
 
+use super::held::HeldHashes;
+use super::hints::Hints;
 use super::lock;
 use super::progress::Transfers;
 use super::roots::Roots;
@@ -25,6 +27,9 @@ pub(super) struct Shared {
     pub(super) staging: Mutex<()>,
     /// The progress of the files that this standby is receiving.
     pub(super) progress: Mutex<Transfers>,
+    pub(super) hints: Hints,
+    /// A thread that needs the store's lock too takes that first.
+    pub(super) held: Arc<Mutex<HeldHashes>>,
 }
 
 impl Shared {

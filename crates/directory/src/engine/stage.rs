@@ -5,14 +5,16 @@ mod finish;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex};
 
 use hastmon_sys::program::now;
-use rustix::fs::OFlags;
+use rustix::fs::{Advice, OFlags, fadvise};
 use rustix::io::Errno;
 
 use super::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
 use super::content::number_of;
 use super::dir::{Dir, Stat, if_present};
+use super::held::{Held, HeldHashes};
 use super::index::{Entry, Kind, State, Version};
 use super::key::Key;
 use super::lock;
@@ -28,6 +30,10 @@ use super::wire::{Body, End, Frame, Header, Label, Link, Origin, Peer};
 
 /// An interrupted transfer of a new file above this size resumes.
 const RESUMED_BYTES: u64 = 8 << 20;
+
+/// The disk gets a large file in steps of this size while it arrives, so that its sync has little left to do, and does
+/// not hold up the votes on the same disk.
+const WRITEBACK_BYTES: u64 = 8 << 20;
 
 /// The start of the staged name of such a file.
 fn resumed_name(key: &Key) -> Vec<u8> {
@@ -82,6 +88,8 @@ pub(super) struct Stage {
     contents: BTreeMap<u64, Content>,
     /// The hashes of staged or installed contents, each with its version.
     hashes: Cache<Version>,
+    /// The same for tracked files.
+    held: Arc<Mutex<HeldHashes>>,
     /// The names that must be sent again before a moment is complete.
     again: BTreeMap<Key, Option<Version>>,
     /// The staged files that interrupted transfers have left. The key is the start of each name, which identifies the
@@ -98,13 +106,14 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, shared: &Shared) -> Self {
         let (names, contents, hashes, again, leftovers, stagings, chunk, owners, set_aside) = Default::default();
         Self {
             seed,
             names,
             contents,
             hashes,
+            held: Arc::clone(&shared.held),
             again,
             leftovers,
             has_leftovers: true,
@@ -113,6 +122,12 @@ impl Stage {
             owners,
             set_aside,
         }
+    }
+
+    /// Moves all that is staged to a stage of its own, so that it can be installed while this one receives more.
+    pub(super) fn split_off(&mut self, shared: &Shared) -> Self {
+        let (names, contents) = (std::mem::take(&mut self.names), std::mem::take(&mut self.contents));
+        Self { names, contents, has_leftovers: false, ..Self::new(self.seed, shared) }
     }
 
     /// Whether the file that is staged for this name has an earlier time than `own`.
@@ -175,9 +190,14 @@ impl Stage {
         std::mem::take(&mut self.again)
     }
 
+    fn take_hashes(&mut self, id: u64) -> Option<(Hashes, Version)> {
+        let held = lock(&self.held).cache.take(id).map(|(hashes, held)| (hashes, held.version));
+        self.hashes.take(id).or(held)
+    }
+
     /// Drops a content, and removes its staged file.
     fn discard(&mut self, id: u64) {
-        self.hashes.take(id);
+        self.take_hashes(id);
         if let Some(mut data) = self.contents.remove(&id).and_then(|content| content.data) {
             data.stays = false;
         }
@@ -312,6 +332,12 @@ impl Stage {
         {
             content.data = Some(Staged { dir: self.staging(cx, key)?, name, stays: true });
         }
+        let held = content.base.as_ref().and_then(|base| lock(&self.held).take_installed(key, &base.entry, &hashes));
+        self.take_hashes(id);
+        if let Some(hashes) = held {
+            self.contents.insert(id, Content { size: hashes.size(), block, base: content.base, ..Content::default() });
+            return Ok(hashes);
+        }
         let file = match (&content.data, &content.base) {
             (Some(data), _) => if_present(data.dir.read(&data.name))?,
             (None, Some(_)) => if_present(cx.access.locate(key).and_then(|(dir, name)| dir.read(name)))?,
@@ -342,7 +368,7 @@ impl Stage {
         if is_shared || self.contents.get(&id)?.base.is_some() {
             return None;
         }
-        self.hashes.take(id);
+        self.take_hashes(id);
         self.contents.remove(&id)?.data
     }
 
@@ -359,7 +385,7 @@ impl Stage {
             }
             Origin::Version(key, version) => (key, *version),
         };
-        let hashes = self.hashes.take(header.id).filter(|(_, known)| known.has_content_of(version)).map(|(it, _)| it);
+        let hashes = self.take_hashes(header.id).filter(|(_, known)| known.has_content_of(version)).map(|(it, _)| it);
         if self.contents.get(&header.id).is_some_and(|staged| staged.version.has_content_of(version)) {
             return Ok(self.contents.remove(&header.id).map(|content| (content, hashes)));
         }
@@ -425,8 +451,12 @@ impl Stage {
             self.doubt_origin(&header, is_common);
             return Ok(());
         }
-        if let Some(hashes) = hashes.filter(|_| !cx.is_piece && header.size > MIN_CHUNK) {
-            self.hashes.put(header.id, hashes, version);
+        match hashes {
+            Some(hashes) if header.is_tracked => {
+                lock(&self.held).cache.put(header.id, hashes, Held { key: key.clone(), version, stamp: None });
+            }
+            Some(hashes) if !cx.is_piece && header.size > MIN_CHUNK => self.hashes.put(header.id, hashes, version),
+            _ => {}
         }
         self.names.insert(key, Name::File(header.label, header.meta, header.id));
         Ok(())
@@ -508,7 +538,12 @@ impl<'a> Assembly<'a> {
             self.staging.check_room(run.end - run.start)?;
         }
         let old_size = self.old_size;
-        chunk.write(self.open()?, old_size)?;
+        let file = self.open()?;
+        chunk.write(file, old_size)?;
+        if run.start / WRITEBACK_BYTES != run.end / WRITEBACK_BYTES {
+            // This starts the writing without waiting for it, and frees the pages that have been written.
+            let _ = fadvise(file, (run.end - 1).saturating_sub(4 * WRITEBACK_BYTES), None, Advice::DontNeed);
+        }
         for block in run.start / self.header.block..run.end.div_ceil(self.header.block) {
             if let Some(changed) = usize::try_from(block).ok().and_then(|at| self.content.changed.get_mut(at)) {
                 *changed = true;

@@ -130,6 +130,10 @@ pub(super) struct Store {
     pub(super) obstacle: Option<(Key, Trouble)>,
     /// On a standby: the file for which the primary has last paused a writer, the length of the pause, and its end.
     pub(super) last_pause: Option<(Key, Duration, Duration)>,
+    /// On a standby: the primary's last [`Moment::method`](super::wire::Moment::method).
+    pub(super) method: Option<String>,
+    /// The offset at which the copy has the files of the stopped service, exactly as it has left them.
+    pub(super) stopped_at: Option<u64>,
     /// The record as it was last saved. `None` if entries have changed since, so that the next commit must write.
     saved: Option<Record>,
     /// A number that goes into each new version, and changes after each batch. A file that changes twice within one
@@ -171,6 +175,8 @@ impl Store {
             redo: None,
             obstacle: None,
             last_pause: None,
+            method: None,
+            stopped_at: None,
             saved: None,
             salt: random(),
             comparison_budget: ComparisonBudget::default(),
@@ -256,6 +262,13 @@ impl Store {
         self.has_news = true;
         if entry.is_none() {
             self.note_deletion(key);
+        }
+    }
+
+    /// Gives an unchanged file of the writer a new version, so that the standbys compare it.
+    pub(super) fn renew(&mut self, key: &Key, entry: Entry) {
+        if entry.state == State::Clean {
+            self.publish(key, Some(Entry { version: Version(random()), ..entry }));
         }
     }
 

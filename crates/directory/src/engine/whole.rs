@@ -35,7 +35,7 @@ const UNFINISHED: &str = "unfinished-database";
 /// The advice starts a server on a further copy here. Its user cannot enter the directories of hastmon.
 const SCRATCH: &str = "/var/lib/old-database";
 
-/// Makes the standby compare the content of all data directories with a new primary's. The versions do not prove that
+/// Makes the standby compare the content of all data directories with a new primary's after a failover. The versions do not prove that
 /// they are equal: a power loss can keep an asynchronous write without its time, and a relation of PostgreSQL is read
 /// while it changes.
 ///

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::net::Shutdown;
-use std::ops::Range;
+use std::ops::{Not, Range};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::content::Layout;
-use super::decide::Record;
+use super::decide::{Record, is_zero};
 use super::dir::{Dir, Stat};
 use super::index::{Entry, Kind, Version};
 use super::key::{Bytes, Key};
@@ -79,6 +79,9 @@ pub(super) struct Hello {
     /// The trees that were unmounted or replaced. Moments cover only the others.
     #[serde(default)]
     pub(super) lost: BTreeSet<Key>,
+    /// The seed that the standby should use, so that all nodes' hashes of tracked files still match after a move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) seed: Option<u64>,
 }
 
 /// A standby's request for the next moment.
@@ -136,10 +139,9 @@ pub(super) struct Header {
     /// The size of the files that follow in this round. It is counted only once a round has taken long.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) queued: u64,
-}
-
-const fn is_zero(number: &u64) -> bool {
-    *number == 0
+    /// The primary has hints for this file, so both nodes keep its hashes for long.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) is_tracked: bool,
 }
 
 /// The content to which the runs of a file apply.
@@ -152,15 +154,24 @@ pub(super) enum Origin {
     Version(Key, Version),
 }
 
+/// The frames since the last installation lead to the primary's trees as they were at `offset`.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Moment {
+    pub(super) offset: u64,
+    /// Every file was read whole. Otherwise the middle of some large log was assumed to be unchanged.
+    pub(super) is_whole: bool,
+    pub(super) has_paused: bool,
+    /// The service has stopped, and no file was being written.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) is_last: bool,
+    /// Tells the operator how the changes of large files are found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) method: Option<String>,
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) enum End {
-    /// The frames since the last installation lead to the primary's trees as they were at this offset.
-    Moment {
-        offset: u64,
-        /// Every file was read whole. Otherwise the middle of some large log was assumed to be unchanged.
-        is_whole: bool,
-        has_paused: bool,
-    },
+    Moment(Moment),
     /// The standby keeps what it has staged, and asks again.
     NoMoment(Key, Trouble),
     /// The reply to [`MomentRequest::is_piece`], with the number of wanted names that are left.

@@ -4,6 +4,7 @@
 
 mod databases;
 mod harm;
+mod hints;
 mod model;
 mod moments;
 mod pair;

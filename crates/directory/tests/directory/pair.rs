@@ -17,7 +17,7 @@ pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
 const NAMES: [&str; 2] = ["a", "b"];
 
-fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap()
 }
 

@@ -37,6 +37,7 @@ pub(super) fn table() -> io::Result<Vec<Mount>> {
             directory,
             kind: kind.to_owned(),
             source,
+            options: String::new(),
             read_only,
         });
     }

@@ -190,7 +190,7 @@ impl Driver {
                 match self.long_transfer() {
                     Some((text, false)) => (CopyState::Streaming, Some(text)),
                     // An overdue transfer has a warning.
-                    _ => (CopyState::Streaming, last_resort(store)),
+                    _ => (CopyState::Streaming, last_resort(store).or_else(|| store.method.clone())),
                 }
             }
             (None, Some(_)) if self.awaits_moment() => {

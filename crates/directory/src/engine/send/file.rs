@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_sys::program::now;
@@ -10,17 +11,22 @@ use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::output::Output;
-use super::write_pattern::{Changes, MARGIN_CHUNKS, WritePattern};
+use super::transfer::Transfer;
+use super::write_pattern::WritePattern;
 use super::writeback::{DAMAGED, Writeback};
 use crate::engine::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
 use crate::engine::content::FEW_FILES;
 use crate::engine::dir::Stat;
-use crate::engine::index::{Entry, Kind, State, Version, short_mix};
+use crate::engine::held::{Held, HeldHashes};
+use crate::engine::hints::{Hints, MIN_TRACKED_BYTES, Ranges};
+use crate::engine::index::{Entry, Index, Kind, State, Version, short_mix};
 use crate::engine::key::Key;
 use crate::engine::meta::{Meta, Owners};
 use crate::engine::random;
 use crate::engine::roots::Access;
+use crate::engine::verify::{Subject, Verifier};
 use crate::engine::wire::{Frame, Header, Label, Origin, describe};
+use crate::engine::writers::{WriteMode, Written};
 use crate::servers;
 
 /// The hashes of a file up to this size are not cached. They are asked for in advance, for many files at once.
@@ -37,11 +43,11 @@ const FRAME_BYTES: usize = 80;
 const MAX_MATCHES: i8 = 8;
 /// A log up to this many chunks is always read whole. Of a larger one, a round reads only the start and the end.
 const MAX_WHOLE_CHUNKS: u64 = 16;
-/// A transfer checks after this many chunks, which is a megabyte or more, whether its file still exists.
-const CHECKED_CHUNKS: u64 = 16;
 /// If a log above this size has only ever grown, its middle is assumed to be unchanged, and is compared only now and
 /// then.
 const MAX_CONFIRMED_BYTES: u64 = 16 << 20;
+/// The smallest block for a server's tables, which is InnoDB's page. The hashes then take a thousandth of their size.
+const PAGE_BLOCK: u64 = 16 << 10;
 /// The names of owners are looked up again after this time.
 const OWNERS_TIME: Duration = Duration::from_secs(10);
 
@@ -55,9 +61,9 @@ pub(super) enum Round {
     First,
     /// A round for the changes during the previous one. It must fit between two writes, so syncs are put off.
     Later,
-    /// The writers are held still, so files are read whole.
+    /// The writers are held still, so all of a log counts, and not only its ends.
     Paused,
-    /// Files are read whole after a moment, even if the standby has their versions.
+    /// Files are read after a moment, even if the standby has their versions.
     Check,
 }
 
@@ -77,12 +83,15 @@ pub(super) struct Reading {
     header: Header,
     /// The version under which the chunks in `read` were sent.
     sent: Version,
-    read: BTreeSet<u64>,
+    read: Ranges,
+    is_direct: bool,
 }
 
 /// Sends files to one standby, and remembers which content that standby has.
-#[derive(Default)]
 pub(super) struct Files {
+    hints: Hints,
+    /// The number under which the hints for this standby are collected.
+    reader: u64,
     seed: u64,
     round: Round,
     pub(super) writeback: Writeback,
@@ -102,7 +111,12 @@ pub(super) struct Files {
     /// The files whose writes cause no notification. Each is synced before it is read, so that the next write through a
     /// mapping changes its time.
     pub(super) polled: BTreeSet<Key>,
+    /// The files that processes have open for writing.
+    pub(super) written: Arc<Written>,
     known: Cache<Known>,
+    /// The same for tracked files.
+    tracked: Cache<Known>,
+    verifier: Verifier,
     /// The hashes of the standby's content that were asked for in advance, by each file's ID.
     asked: BTreeMap<u64, Hashes>,
     /// Rises for each small file that a comparison has found unchanged in this request, and falls for each changed one.
@@ -140,10 +154,77 @@ fn is_gone(access: &mut Access, key: &Key, file: &File, size: u64, round: Round,
 }
 
 impl Files {
+    pub(super) fn new(hints: Hints, reader: u64) -> Self {
+        let (seed, round, writeback, installed, holders, former_inodes, staged, doubted, polled, written) =
+            Default::default();
+        let (known, verifier, asked, matches, readings, unconfirmed, confirms, queued, chunk, owners) =
+            Default::default();
+        let (tracked, owners_until) = (Cache::for_tracked_files(), Duration::ZERO);
+        Self {
+            hints,
+            reader,
+            seed,
+            round,
+            writeback,
+            installed,
+            holders,
+            former_inodes,
+            staged,
+            doubted,
+            polled,
+            written,
+            known,
+            tracked,
+            verifier,
+            asked,
+            matches,
+            readings,
+            unconfirmed,
+            confirms,
+            queued,
+            chunk,
+            owners,
+            owners_until,
+        }
+    }
+
+    fn take_known(&mut self, id: u64) -> Option<(Hashes, Known)> {
+        self.known.take(id).or_else(|| self.tracked.take(id))
+    }
+
+    fn put_known(&mut self, header: &Header, hashes: Hashes, known: Known) {
+        if header.is_tracked { &mut self.tracked } else { &mut self.known }.put(header.id, hashes, known);
+    }
+
+    /// Continues the slow comparison. Returns a file that has changed without a hint.
+    pub(super) fn verify(&mut self, access: &mut Access) -> Option<Key> {
+        let all = self.tracked.iter();
+        let files = all.map(|(id, hashes, known)| (id, Subject { key: &known.key, version: known.version, hashes }));
+        self.verifier.turn(access, &files.collect(), &mut |id, Subject { key, hashes, .. }, file, block| {
+            let Ok(stat) = Stat::of(file) else { return true };
+            id_of(key, &stat) != id
+                || (stat.size() != hashes.size() && block.end >= stat.size().min(hashes.size()))
+                || !matches!(self.writeback.write(key, file), Ok(false))
+                || self.writeback.is_damaged(short_mix(&[stat.inode()]))
+                || self.hints.has_hint(file, self.reader, hashes.digest(), block)
+        })
+    }
+
+    /// Moves the hashes of the tracked files that have not changed since they were sent.
+    pub(super) fn hold_hashes(self, index: &Index, held: &mut HeldHashes) {
+        for (id, (hashes, Known { key, version, is_complete, .. })) in self.tracked.into_entries() {
+            if let Some(entry) = index.present(&key)
+                && (entry.version, entry.state, is_complete) == (version, State::Clean, true)
+            {
+                held.cache.put(id, hashes, Held { key, version, stamp: Some(entry.stamp) });
+            }
+        }
+    }
+
     /// Begins a request, in which the standby asks for the names `wants` besides the changed ones.
     pub(super) fn begin(&mut self, seed: u64, wants: &[(Key, Option<Version>)]) {
         if std::mem::replace(&mut self.seed, seed) != seed {
-            self.known = Cache::default();
+            (self.known, self.tracked) = (Cache::default(), Cache::for_tracked_files());
         }
         self.matches = 0;
         if now() >= self.owners_until {
@@ -256,7 +337,9 @@ impl Files {
             }
         }
         if !questions.is_empty() {
-            output.ask(questions.iter_mut().map(|(id, (key, hashes))| (&*key, *id, hashes)).collect())?;
+            let mut all: Vec<_> = questions.iter_mut().map(|(id, (key, hashes))| (&*key, *id, hashes)).collect();
+            all.sort_by_key(|(key, ..)| key.split());
+            output.ask(all)?;
         }
         self.asked = questions.into_iter().map(|(id, (_, hashes))| (id, hashes)).collect();
         Ok(covered)
@@ -312,6 +395,14 @@ impl Files {
         let file = dir.read(name)?;
         let stat = Some(Stat::of(&file)?).filter(is_as_indexed).ok_or(Errno::NOENT)?;
         self.queued = self.queued.map(|bytes| bytes.saturating_sub(stat.size()));
+        // A server's table can look like a log until an old row is changed.
+        let has_pages = access.roots.of(key)?.tree.options.allows_databases && servers::has_pages(name);
+        let entry = if has_pages { Entry { kind: Kind::Database, ..entry } } else { entry };
+        let known = self.take_known(id_of(key, &stat));
+        let is_rewritten = known.is_some() || self.former_inodes.contains(&(entry.inode, key.clone()));
+        let is_tracked = stat.size() >= MIN_TRACKED_BYTES
+            && (has_pages || is_rewritten || self.written.contains_key(&entry.inode))
+            && self.hints.track(access, key, &file, &stat);
         let header = Header {
             key: key.clone(),
             label,
@@ -319,12 +410,13 @@ impl Files {
             id: id_of(key, &stat),
             size: stat.size(),
             allocated: stat.allocated(),
-            block: Hashes::block_for(stat.size()),
+            block: Hashes::block_for(stat.size()).max(if has_pages { PAGE_BLOCK } else { 0 }),
             origin: Origin::Nothing,
             queued: self.queued.unwrap_or(0),
+            is_tracked,
         };
         self.write_back(output, &header, &file, entry.inode)?;
-        let known = self.known.take(header.id).filter(|_| !is_doubted);
+        let known = if is_doubted { None } else { known };
         let holder = match &known {
             Some((_, known)) if known.is_complete && known.version.has_content_of(version) => Some(&known.key),
             Some(_) => None,
@@ -338,14 +430,11 @@ impl Files {
             && self.round != Round::Check
         {
             if let Some((hashes, known)) = known {
-                self.known.put(header.id, hashes, Known { key: key.clone(), version, ..known });
+                self.put_known(&header, hashes, Known { key: key.clone(), version, ..known });
             }
             output.frame(&Frame::File(Header { origin: Origin::Version(holder, version), ..header }))?;
             return output.frame(&Frame::Done(None)).map(|()| true);
         }
-        // A server's table can look like a log until an old row is changed.
-        let has_pages = access.roots.of(key)?.tree.options.allows_databases && servers::has_pages(name);
-        let entry = if has_pages { Entry { kind: Kind::Database, ..entry } } else { entry };
         let (round, is_new) = (self.round, !self.is_installed(key));
         let mut is_gone = || is_gone(access, key, &file, stat.size(), round, is_new);
         self.send_content(output, header, entry, &file, known, &mut is_gone)?;
@@ -405,25 +494,33 @@ impl Files {
         is_gone: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
         let (mut hashes, pattern) = self.origin(output, &mut header, entry.inode, known)?;
-        let (old_size, version) = (hashes.size(), header.label.version);
-        hashes.resize(header.size)?;
+        let (version, chunks) = (header.label.version, header.size.div_ceil(hashes.chunk_bytes()));
         let may_read_ends = matches!(self.round, Round::First | Round::Later)
             && entry.kind != Kind::Database
-            && hashes.chunks() > MAX_WHOLE_CHUNKS
+            && chunks > MAX_WHOLE_CHUNKS
             && self.readings.len() < FEW_FILES;
         let log = pattern.filter(|pattern| may_read_ends && pattern.is_sequential());
         let may_defer = log.is_some_and(WritePattern::only_grows)
-            && header.size > old_size.max(MAX_CONFIRMED_BYTES)
-            && !self.confirms;
+            && header.size > hashes.size().max(MAX_CONFIRMED_BYTES)
+            && !(self.confirms || header.is_tracked);
         if may_defer {
             header.label.version = Version(random());
         }
-        let mut transfer = Transfer::begin(output, &mut self.chunk, file, &header, &mut hashes, old_size)?;
+        let is_direct =
+            self.written.get(&entry.inode) == Some(&WriteMode::Direct) || servers::is_tablespace(header.key.split().1);
+        if header.is_tracked {
+            self.hints.begin(file, self.reader, hashes.digest())?;
+        }
+        let written = if log.is_none() { self.written_ranges(&header, file)? } else { Ranges::default() };
+        let mut transfer = Transfer::begin(output, &mut self.chunk, file, &header, &mut hashes)?;
         let read = match log {
-            Some(log) => transfer.ends(log.tail, old_size).map(Some),
-            None => transfer.whole(is_gone).map(|()| None),
+            Some(log) => transfer.ends(log.tail).map(Some),
+            None => transfer.ranges(&written, &Ranges::default(), is_direct, is_gone).map(|_| None),
         };
-        let (read, changes) = transfer.finish(read)?;
+        let (read, changes, sent) = transfer.finish(read)?;
+        if header.is_tracked {
+            self.hints.finish(file, self.reader, hashes.digest(), &Ranges::default(), &sent)?;
+        }
         let pattern = pattern.map_or_else(|| WritePattern::begin(&changes), |pattern| pattern.after(&changes));
         let (key, sent) = (header.key.clone(), std::mem::replace(&mut header.label.version, version));
         if header.size <= SMALL_BYTES && matches!(header.origin, Origin::Hashed) {
@@ -434,9 +531,9 @@ impl Files {
         }
         // The hashes of large files are cached for their next change. A small file is cached only if it has hard links,
         // so that its content is not sent again for each name.
-        if (header.size > SMALL_BYTES || header.label.is_linked) && self.round != Round::Piece {
-            self.known.put(
-                header.id,
+        if header.is_tracked || ((header.size > SMALL_BYTES || header.label.is_linked) && self.round != Round::Piece) {
+            self.put_known(
+                &header,
                 hashes,
                 Known { key: key.clone(), version: sent, pattern, is_complete: read.is_none() },
             );
@@ -444,9 +541,21 @@ impl Files {
         if may_defer && pattern.only_grows() {
             self.unconfirmed.insert(key);
         } else if let Some(read) = read {
-            self.readings.insert(key, Reading { file: file.try_clone()?, header, sent, read });
+            self.readings.insert(key, Reading { file: file.try_clone()?, header, sent, read, is_direct });
         }
         Ok(())
+    }
+
+    /// The ranges of a file that may differ from the standby's content. Only data that is on the disk has left hints, so
+    /// a sync that was put off is needed now.
+    fn written_ranges(&mut self, header: &Header, file: &File) -> io::Result<Ranges> {
+        if !header.is_tracked {
+            return Ok(Ranges::all());
+        }
+        if self.writeback.write(&header.key, file)? {
+            return Err(io::Error::other(DAMAGED));
+        }
+        Ok(self.hints.take(file, self.reader))
     }
 
     pub(super) fn next_reading(&mut self) -> Option<(Key, Reading)> {
@@ -455,93 +564,19 @@ impl Files {
 
     /// Reads the chunks that a round has left out, and sends those that have changed. Returns whether none has.
     pub(super) fn complete(&mut self, output: &mut Output<'_>, reading: Reading) -> io::Result<bool> {
-        let Reading { file, mut header, sent, read } = reading;
+        let Reading { file, mut header, sent, read, is_direct } = reading;
         let is_current = |(hashes, known): &(Hashes, Known)| hashes.size() == header.size && known.version == sent;
-        let (mut hashes, known) = self.known.take(header.id).filter(is_current).ok_or(ErrorKind::NotFound)?;
+        let (mut hashes, known) = self.take_known(header.id).filter(is_current).ok_or(ErrorKind::NotFound)?;
         header.origin = Origin::Version(known.key.clone(), sent);
-        // The reading begins at the last change and wraps around, so that the chunks which the writer changes next are
-        // read before it gets there.
-        let (chunks, first) = (hashes.chunks(), (known.pattern.tail / hashes.chunk_bytes()).min(hashes.chunks()));
-        let mut transfer = Transfer::begin(output, &mut self.chunk, &file, &header, &mut hashes, header.size)?;
-        let result = transfer.chunks((first..chunks).chain(0..first).filter(|number| !read.contains(number)));
-        let ((), changes) = transfer.finish(result)?;
+        self.hints.begin(&file, self.reader, hashes.digest())?;
+        let written = self.written_ranges(&header, &file)?;
+        let mut transfer = Transfer::begin(output, &mut self.chunk, &file, &header, &mut hashes)?;
+        transfer.first = known.pattern.tail;
+        let result = transfer.ranges(&written, &read, is_direct, &mut || false);
+        let (skipped, changes, sent) = transfer.finish(result)?;
+        self.hints.finish(&file, self.reader, hashes.digest(), &skipped, &sent)?;
         let (version, pattern) = (header.label.version, known.pattern.after(&changes));
-        self.known.put(header.id, hashes, Known { key: known.key, version, pattern, is_complete: true });
+        self.put_known(&header, hashes, Known { key: known.key, version, pattern, is_complete: true });
         Ok(changes.is_empty())
-    }
-}
-
-/// The frames of one file after its header.
-struct Transfer<'a, 'b> {
-    output: &'a mut Output<'b>,
-    chunk: &'a mut Chunk,
-    file: &'a File,
-    header: &'a Header,
-    hashes: &'a mut Hashes,
-    changes: Changes,
-}
-
-impl<'a, 'b> Transfer<'a, 'b> {
-    fn begin(
-        output: &'a mut Output<'b>,
-        chunk: &'a mut Chunk,
-        file: &'a File,
-        header: &'a Header,
-        hashes: &'a mut Hashes,
-        old_size: u64,
-    ) -> io::Result<Self> {
-        output.frame(&Frame::File(header.clone()))?;
-        let changes = Changes::new(hashes.chunk_bytes(), old_size - old_size % hashes.block());
-        Ok(Self { output, chunk, file, header, hashes, changes })
-    }
-
-    fn chunks(&mut self, mut numbers: impl Iterator<Item = u64>) -> io::Result<()> {
-        numbers.try_for_each(|number| self.chunk(number).map(drop))
-    }
-
-    /// Reads all chunks. It ends early, with [`Errno::NOENT`], if the file is gone.
-    fn whole(&mut self, is_gone: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        for number in 0..self.hashes.chunks() {
-            if (number + 1).is_multiple_of(CHECKED_CHUNKS) && is_gone() {
-                return Err(Errno::NOENT.into());
-            }
-            self.chunk(number)?;
-        }
-        Ok(())
-    }
-
-    /// Returns whether the chunk has changed.
-    fn chunk(&mut self, number: u64) -> io::Result<bool> {
-        self.chunk.read(self.file, self.hashes.chunk(number), self.header.allocated < self.header.size)?;
-        let runs = self.hashes.update(self.chunk)?;
-        for run in &runs {
-            let places = self.chunk.extents_in(run);
-            self.output.frame(&Frame::Run(run.clone(), places.clone()))?;
-            self.chunk.send(&places, &mut self.output.buffer)?;
-            self.changes.add(run);
-        }
-        Ok(!runs.is_empty())
-    }
-
-    /// Reads the places at which a log changes: its start, the position `tail`, and all beyond `old_size`. Returns the
-    /// numbers of the chunks that it has read.
-    fn ends(&mut self, tail: u64, old_size: u64) -> io::Result<BTreeSet<u64>> {
-        let (mut read, old_end) = (BTreeSet::new(), old_size / self.hashes.chunk_bytes());
-        for start in [0, tail.saturating_sub(1) / self.hashes.chunk_bytes()] {
-            let (mut number, mut until) = (start, start + MARGIN_CHUNKS);
-            while number <= until && number < old_end {
-                if read.insert(number) && self.chunk(number)? {
-                    until = number + MARGIN_CHUNKS;
-                }
-                number += 1;
-            }
-        }
-        read.extend(old_end..self.hashes.chunks());
-        self.chunks(old_end..self.hashes.chunks()).map(|()| read)
-    }
-
-    fn finish<T>(self, result: io::Result<T>) -> io::Result<(T, Changes)> {
-        self.output.frame(&if result.is_ok() { Frame::Done(Some(self.hashes.digest())) } else { Frame::Unreadable })?;
-        Ok((result?, self.changes))
     }
 }

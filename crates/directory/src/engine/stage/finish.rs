@@ -13,8 +13,10 @@ use crate::engine::change::{self, Batch, Change, HardLinks, Reached, Reuse};
 use crate::engine::content::FEW_FILES;
 use crate::engine::decide::may_be_unique;
 use crate::engine::dir::{Dir, Stat};
+use crate::engine::held::Held;
 use crate::engine::index::Version;
 use crate::engine::key::Key;
+use crate::engine::lock;
 use crate::engine::meta::Meta;
 use crate::engine::roots::Access;
 use crate::engine::shared::Shared;
@@ -135,7 +137,7 @@ impl Stage {
         }
         let based = self.contents.iter().filter_map(|(id, content)| Some((*id, content, content.base.as_ref()?)));
         let mut based: Vec<_> = based.collect();
-        based.sort_by_cached_key(|(_, content, _)| content.changed_blocks());
+        based.sort_by_cached_key(|(_, content, base)| (content.changed_blocks(), base.key.split()));
         let (mut access, mut taken, mut reused) = (store.access(), BTreeSet::new(), Reused::new());
         for (id, content, base) in based.into_iter().filter(|(_, _, base)| self.names.contains_key(&base.key)) {
             let names =
@@ -154,7 +156,9 @@ impl Stage {
     /// Completes the contents that reuse no file, and syncs all staged data.
     fn write_out(&mut self, shared: &Shared, users: &BTreeMap<u64, Vec<Key>>, reused: &Reused) -> Result<(), Failure> {
         let (mut access, mut disks, mut growth) = (shared.store().access(), BTreeMap::new(), 0_u64);
-        for (id, key) in users.iter().filter_map(|(id, keys)| Some((id, keys.first()?))) {
+        let mut all: Vec<_> = users.iter().filter_map(|(id, keys)| Some((id, keys.first()?))).collect();
+        all.sort_by_key(|(_, key)| key.split());
+        for (id, key) in all {
             let (Some(content), Some(Name::File(_, meta, _))) = (self.contents.get_mut(id), self.names.get(key)) else {
                 continue;
             };
@@ -273,6 +277,7 @@ impl Stage {
         }
         let batch = self.take_batch(&users, &reused)?;
         change::install(&mut store, &shared.setup.state_dir, batch, hard_links, reached, approval)?;
+        self.stamp_held_hashes(&store, &users);
         let needs_patches = store.may_repeat_redo();
         drop(store);
         if is_moment && !needs_patches && std::mem::take(&mut self.has_leftovers) {
@@ -281,6 +286,17 @@ impl Stage {
             Self::clear_leftovers(shared);
         }
         Ok(true)
+    }
+
+    /// Notes that the hashes of the tracked contents now describe files of the trees.
+    fn stamp_held_hashes(&self, store: &Store, users: &BTreeMap<u64, Vec<Key>>) {
+        let cache = &mut lock(&self.held).cache;
+        for id in users.keys() {
+            if let Some((hashes, held)) = cache.take(*id) {
+                let stamp = store.index.present(&held.key).filter(|it| it.version == held.version).map(|it| it.stamp);
+                cache.put(*id, hashes, Held { stamp, ..held });
+            }
+        }
     }
 
     /// Empties the staging directories. A moment must just have been installed and saved, so that nothing in them is needed.

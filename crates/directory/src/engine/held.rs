@@ -1,0 +1,85 @@
+//! The hashes of a standby's tracked files. They outlast a connection and a planned move, so that neither node must read
+//! those files whole afterwards.
+
+use std::io::{self, Write as _};
+
+use super::blocks::{Cache, Hashes};
+use super::dir::Stat;
+use super::hints::Hints;
+use super::index::{Entry, State, Version};
+use super::key::Key;
+use super::random;
+use super::roots::Access;
+use super::store::{Cause, Store};
+use super::verify::{Subject, Verifier};
+
+/// The content that some hashes describe.
+pub(super) struct Held {
+    pub(super) key: Key,
+    pub(super) version: Version,
+    /// The [`Entry::stamp`] with which the tree's file has this content. `None` while the content is only staged.
+    pub(super) stamp: Option<u32>,
+}
+
+pub(super) struct HeldHashes {
+    /// The seed of the hashes. Standbys take it from their primary, and keep it when they are promoted.
+    pub(super) seed: u64,
+    pub(super) cache: Cache<Held>,
+    verifier: Verifier,
+}
+
+impl Default for HeldHashes {
+    fn default() -> Self {
+        Self { seed: random(), cache: Cache::for_tracked_files(), verifier: Verifier::default() }
+    }
+}
+
+impl HeldHashes {
+    /// Takes the hashes of the tree's file `key`, if they have the seed and the block size of `wanted`.
+    pub(super) fn take_installed(&mut self, key: &Key, entry: &Entry, wanted: &Hashes) -> Option<Hashes> {
+        let (id, ..) = self.cache.iter().find(|(_, _, held)| held.stamp == Some(entry.stamp) && held.key == *key)?;
+        let (hashes, _) = self.cache.take(id)?;
+        (entry.state == State::Clean && hashes.is_comparable_with(wanted)).then_some(hashes)
+    }
+
+    /// Begins to track the files on a node that is about to start the service, and drops their hashes.
+    pub(super) fn hand_to(&mut self, hints: &Hints, store: &Store) {
+        let mut access = store.access();
+        for (_, hashes, held) in std::mem::replace(&mut self.cache, Cache::for_tracked_files()).iter() {
+            if let Ok(file) = access.locate(&held.key).and_then(|(dir, name)| dir.read(name))
+                && let Ok(stat) = Stat::of(&file)
+                && hints.track(&mut access, &held.key, &file, &stat)
+                // The file may have changed before it was tracked.
+                && Stat::of(&file).is_ok_and(|stat| held.stamp == Some(stat.stamp()))
+            {
+                hints.note_content(&stat, hashes.digest());
+            }
+        }
+    }
+
+    /// Continues the slow comparison. Returns an installed file that no longer has the content of its hashes.
+    pub(super) fn verify(&mut self, access: &mut Access) -> Option<Key> {
+        let installed = || self.cache.iter().filter(|(_, _, held)| held.stamp.is_some());
+        let files =
+            installed().map(|(id, hashes, held)| (id, Subject { key: &held.key, version: held.version, hashes }));
+        self.verifier.turn(access, &files.collect(), &mut |id, _, file, _| {
+            let stamp = Stat::of(file).ok().map(|stat| stat.stamp());
+            !installed().any(|(other, _, held)| other == id && held.stamp == stamp)
+        })
+    }
+}
+
+/// Makes a standby set a damaged file aside, and fetch it again. Until then, it is not promoted. If this node was the
+/// primary before, the cause may be a missed hint, and the file may have a write that the present primary lacks.
+pub(super) fn refetch(store: &mut Store, key: &Key) -> io::Result<()> {
+    let path = store.roots.show(key);
+    let _ =
+        writeln!(io::stderr(), "{path} differs from the primary's file, and is copied again. Check this host's disk");
+    if let Some(entry) = store.examine(&mut store.access(), key, Cause::default())? {
+        store.set(key, Some(Entry { state: State::Changed, ..entry }));
+        store.local.add(key, None);
+    }
+    store.record.missed_hint = store.record.offset.max(1);
+    store.record.mark_partial();
+    store.save()
+}
