@@ -20,6 +20,8 @@ use super::key::Bytes;
 
 /// The kernel's limit for one attribute, and for the list of their names.
 const MAX_ATTRIBUTE_BYTES: usize = 64 << 10;
+/// The kernel clears as much memory as a caller offers, so the first call offers only this much.
+const USUAL_LIST_BYTES: usize = 256;
 /// The kernel stores an ACL in such an attribute: a header, then for each entry a tag, permissions and an ID.
 const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 const ACL_HEADER: usize = 4;
@@ -114,17 +116,19 @@ enum Holder<'a> {
 }
 
 fn attribute_names(holder: Holder<'_>) -> io::Result<Vec<Vec<u8>>> {
-    let read = |list: &mut [u8]| match holder {
-        Holder::Open(file) => fs::flistxattr(file, list),
-        Holder::Special(path) => fs::llistxattr(path, list),
+    let read = |room: usize| {
+        let mut list = Vec::with_capacity(room);
+        match holder {
+            Holder::Open(file) => fs::flistxattr(file, spare_capacity(&mut list)),
+            Holder::Special(path) => fs::llistxattr(path, spare_capacity(&mut list)),
+        }
+        .map(|_| list)
     };
-    // Most files have none. The kernel clears as much memory as the caller offers, so the first call offers none.
-    if matches!(read(&mut []), Ok(0) | Err(Errno::NOTSUP)) {
-        return Ok(Vec::new());
-    }
-    let mut list = vec![0; MAX_ATTRIBUTE_BYTES];
-    let length = read(&mut list)?;
-    list.truncate(length);
+    let list = match read(USUAL_LIST_BYTES) {
+        Err(Errno::RANGE) => read(MAX_ATTRIBUTE_BYTES)?,
+        Err(Errno::NOTSUP) => Vec::new(),
+        other => other?,
+    };
     Ok(list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }
 

@@ -152,7 +152,10 @@ fn record(store: &mut Store, names: &[Key]) {
     for key in names {
         let _ = store.examine(&mut access, key, Cause::default());
     }
-    store.commit();
+    // A running primary commits all changes of a while together, which saves a sync for each file.
+    if !was_recording {
+        store.commit();
+    }
     store.is_recording = was_recording;
 }
 
@@ -163,7 +166,7 @@ pub(super) fn own_deletions(shared: &Shared, keys: &[Key]) -> io::Result<Vec<Opt
 
 fn own_events(shared: &Shared, keys: &[Key]) -> io::Result<Vec<Option<Event>>> {
     if let Ok(mut store) = shared.writer() {
-        shared.scanner().catch_up(&mut store);
+        shared.catch_up(&mut store);
     }
     let deletions = shared.store().log.deletions.clone();
     deletions.find(keys)
@@ -172,7 +175,7 @@ fn own_events(shared: &Shared, keys: &[Key]) -> io::Result<Vec<Option<Event>>> {
 /// The reply to [`Request::Checksum`].
 pub(super) fn checksum(shared: &Shared, replaced: &BTreeSet<Key>, bytes: u64) -> io::Result<u64> {
     let mut store = shared.writer()?;
-    shared.scanner().catch_up(&mut store);
+    shared.catch_up(&mut store);
     for root in shared.roots.0.iter().filter(|root| replaced.iter().any(|key| key.is_within(&root.key))) {
         if_present(store.access().directory(&root.key))?.iter().try_for_each(|top| top.check_room(bytes))?;
     }

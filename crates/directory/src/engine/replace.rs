@@ -57,7 +57,7 @@ impl Replacement {
     pub(super) fn install(mut self, shared: &Shared, moment: u64) -> io::Result<()> {
         let (mut store, state_dir) = (shared.writer()?, &shared.setup.state_dir);
         check_service(shared, true)?;
-        shared.scanner().catch_up(&mut store);
+        shared.catch_up(&mut store);
         let names: BTreeSet<Key> = self.batch.keys().cloned().collect();
         if store.index.checksum(&names).wrapping_add(self.sum) != moment {
             return Err(io::Error::other(

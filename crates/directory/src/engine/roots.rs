@@ -168,6 +168,16 @@ impl Access {
         self.open.clear();
     }
 
+    /// Prepares for the next piece of work, as if this were a new value. Only a top that was opened just now stays open:
+    /// looking up its path is most of a short round's work.
+    pub(super) fn renew(&mut self, identities: &BTreeMap<Key, Identity>) {
+        self.open.truncate(1);
+        if self.identities != *identities || now() > self.opened + MAX_OPEN_TIME {
+            self.identities.clone_from(identities);
+            self.forget();
+        }
+    }
+
     /// Whether the tree of a file was unmounted or replaced.
     pub(super) fn is_lost(&self, key: &Key) -> bool {
         let is_known =

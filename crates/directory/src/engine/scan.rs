@@ -124,13 +124,12 @@ impl Walk {
 
 /// Watches the examined files themselves, because a further name may be outside the tree, or short-lived. A file for which
 /// no watch is left is covered by the surveys of open files and by full passes.
-fn watch_linked_files(store: &mut Store, notifier: &mut Notifier) {
-    let mut access = store.access();
+fn watch_linked_files(store: &mut Store, access: &mut Access, notifier: &mut Notifier) {
     for key in std::mem::take(&mut store.to_watch) {
         let is_linked = store.index.present(&key).is_some_and(|entry| entry.is_linked);
         if let Ok(true) = access.locate(&key).and_then(|(dir, _)| notifier.watch_file(&key, &dir, is_linked)) {
             // The file may have changed before it was watched.
-            let _ = store.examine(&mut access, &key, Cause::default());
+            let _ = store.examine(access, &key, Cause::default());
             store.to_watch.remove(&key);
         }
     }
@@ -180,7 +179,7 @@ impl Scanner {
 
     /// Does one slice of work. Returns whether a full pass has ended.
     pub(super) fn turn(&mut self, store: &mut Store) -> bool {
-        self.take_events(store, now());
+        self.take_events(store, &mut store.access(), now());
         self.open_files.turn(store, &self.notifier);
         self.read_arrivals(store);
         let has_ended = self.continue_pass(store);
@@ -192,8 +191,8 @@ impl Scanner {
     }
 
     /// Examines every notified name at once. Returns whether the index then has all changes up to this call.
-    pub(super) fn catch_up(&mut self, store: &mut Store) -> bool {
-        let has_all_events = self.take_events(store, Duration::MAX);
+    pub(super) fn catch_up(&mut self, store: &mut Store, access: &mut Access) -> bool {
+        let has_all_events = self.take_events(store, access, Duration::MAX);
         self.read_arrivals(store);
         let is_recovering = self.notifier.has_lost_events || (self.pass.is_some() && !self.is_complete);
         has_all_events && self.arrivals.is_done() && !is_recovering
@@ -204,22 +203,22 @@ impl Scanner {
             let was_blind = self.is_blind();
             self.arrivals.advance(store, &mut self.notifier);
             self.notifier.has_lost_events |= self.is_blind() && !was_blind;
-            watch_linked_files(store, &mut self.notifier);
+            watch_linked_files(store, &mut store.access(), &mut self.notifier);
         }
     }
 
     /// Reads the notifications, and examines the names that are due at the time `due`. Returns whether all events have
     /// been read.
-    fn take_events(&mut self, store: &mut Store, due: Duration) -> bool {
+    fn take_events(&mut self, store: &mut Store, access: &mut Access, due: Duration) -> bool {
         let has_all_events = self.notifier.read();
         self.is_complete &= !self.notifier.has_lost_events;
-        let mut access = store.access();
+        access.renew(&store.record.identities);
         for (from, to) in std::mem::take(&mut self.notifier.renames) {
             if store.is_recording
                 && from.in_tree().0 == to.in_tree().0
                 && store.index.get(&to).is_none_or(|replaced| replaced.kind != Kind::Directory && !replaced.is_linked)
                 && let Some(old) = store.index.get(&from)
-                && observe(&mut access, &to, None).is_ok_and(|new| new.is_some_and(|new| new.inode == old.inode))
+                && observe(access, &to, None).is_ok_and(|new| new.is_some_and(|new| new.inode == old.inode))
                 && let Some(digest) = store.index.digest(&from)
             {
                 store.rename(&Rename { from, to, digest });
@@ -229,7 +228,7 @@ impl Scanner {
         for (key, cause) in self.notifier.take_due(due) {
             let is_unknown = store.index.get(&key).is_none();
             // The store has recorded any error.
-            let found = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
+            let found = store.examine(access, &key, Cause { is_complete: self.is_complete, ..cause });
             match found {
                 Ok(Some(entry)) if cause.is_created && !cause.was_open && entry.kind == Kind::File => {
                     self.open_files.note_created(key);
@@ -249,11 +248,11 @@ impl Scanner {
         }
         if due >= self.next_poll {
             for key in store.polled() {
-                let _ = store.examine(&mut access, &key, Cause::default());
+                let _ = store.examine(access, &key, Cause::default());
             }
             self.next_poll = now() + SETTLE_TIME;
         }
-        watch_linked_files(store, &mut self.notifier);
+        watch_linked_files(store, access, &mut self.notifier);
         self.notifier.take_written().into_iter().for_each(|key| store.note_write(key));
         self.arrivals.left.append(&mut self.notifier.arrivals);
         self.arrivals.left.append(&mut store.new_roots);
@@ -270,7 +269,7 @@ impl Scanner {
         let Some((walk, took)) = &mut self.pass else { return false };
         let start = processor_time();
         walk.advance(store, &mut self.notifier);
-        watch_linked_files(store, &mut self.notifier);
+        watch_linked_files(store, &mut store.access(), &mut self.notifier);
         *took += processor_time().saturating_sub(start);
         if !walk.is_done() {
             return false;
@@ -284,7 +283,7 @@ impl Scanner {
             store.has_news |= store.has_skipped;
         }
         self.notifier.end_pass();
-        self.take_events(store, Duration::MAX);
+        self.take_events(store, &mut store.access(), Duration::MAX);
         true
     }
 }

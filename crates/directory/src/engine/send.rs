@@ -294,14 +294,17 @@ impl Sender {
         pause: Option<&Pause>,
     ) -> io::Result<End> {
         let mut round = if pause.is_some() { file::Round::Paused } else { file::Round::First };
-        let (mut trouble, mut slow_rounds) = (Trouble::NoMoment, 0);
+        let (mut trouble, mut slow_rounds, mut access) = (Trouble::NoMoment, 0, shared.store().access());
         while search.failed.is_none() && !search.effort.is_spent() && pause.is_none_or(Pause::lasts) {
             let began = output.busy_time();
             trouble = Trouble::NoMoment;
-            match self.drain(shared, round)? {
+            match self.drain(shared, &mut access, round)? {
                 Drain::Overflow(renames) => return Ok(End::Overflow(renames)),
                 Drain::Quiet { offset, is_last } => {
-                    if self.read_tablespaces(shared, output, search)? && self.complete_readings(output, search)? {
+                    if self.read_unsettled(shared, output, search)?
+                        && self.read_tablespaces(shared, output, search)?
+                        && self.complete_readings(output, search)?
+                    {
                         search.effort.add_round(output.busy_time().saturating_sub(began));
                         let is_whole = self.files.unconfirmed.is_empty();
                         return Ok(End::Moment(Moment { offset, is_whole, is_last, ..Moment::default() }));
@@ -313,7 +316,7 @@ impl Sender {
                 }
                 Drain::Unsure | Drain::Changed => {
                     let start = now();
-                    self.round(shared, output, search, round)?;
+                    self.round(&mut access, output, search, round)?;
                     slow_rounds += u32::from(round == file::Round::Later && now() > start + SLOW_ROUND);
                     round = if pause.is_some() { file::Round::Paused } else { file::Round::Later };
                 }
@@ -334,7 +337,7 @@ impl Sender {
     }
 
     /// Brings the index up to date, and queues the names that have changed.
-    fn drain(&mut self, shared: &Shared, round: file::Round) -> io::Result<Drain> {
+    fn drain(&mut self, shared: &Shared, access: &mut Access, round: file::Round) -> io::Result<Drain> {
         let mut store = shared.writer()?;
         self.files.writeback.exchange(&mut store);
         // A planned move sends all that was postponed: first while the service runs, and again once it has stopped.
@@ -345,14 +348,12 @@ impl Sender {
             self.again.append(&mut self.files.unconfirmed);
         }
         store.has_skipped |= !self.files.unconfirmed.is_empty();
-        let (mut again, mut access) = (std::mem::take(&mut self.again), store.access());
-        let is_sure = shared.scanner().catch_up(&mut store);
+        let mut again = std::mem::take(&mut self.again);
+        let is_sure = shared.scanner().catch_up(&mut store, access);
         // The names that did not match their entries are examined again, and the store reports any error. A directory
         // that is hidden by a mount would never match, so it is dropped.
         again.retain(|key| {
-            !store
-                .examine(&mut access, key, Cause::default())
-                .is_err_and(|error| error.kind() == ErrorKind::CrossesDevices)
+            !store.examine(access, key, Cause::default()).is_err_and(|error| error.kind() == ErrorKind::CrossesDevices)
         });
         store.end_batch();
         let feed = store.feeds.get_mut(&self.feed).ok_or_else(superseded)?;
@@ -397,16 +398,15 @@ impl Sender {
     /// Sends all queued names, and notes how long each repeated one takes.
     fn round(
         &mut self,
-        shared: &Shared,
+        access: &mut Access,
         output: &mut Output<'_>,
         search: &mut Search,
         round: file::Round,
     ) -> io::Result<()> {
-        let mut access = shared.store().access();
         self.begin_round(round);
         output.set_holding(round != file::Round::First);
         let count_at = now() + LONG_ROUND;
-        while let Some((key, entry)) = self.next_name(&mut access, output)? {
+        while let Some((key, entry)) = self.next_name(access, output)? {
             if self.files.queued.is_none() && now() >= count_at {
                 let left = self.queue.iter().map(|(key, _)| key).chain([&key]);
                 let found = left.filter_map(|key| access.stat(key).ok().flatten()).filter(|stat| stat.kind().is_file());
@@ -415,7 +415,7 @@ impl Sender {
             let began = output.busy_time();
             let is_file = entry.is_some_and(|entry| entry.kind != Kind::Directory);
             search.effort.has_rewritten |= is_file && self.files.is_installed(&key);
-            if let Some(trouble) = self.send(&mut access, output, &key, entry)? {
+            if let Some(trouble) = self.send(access, output, &key, entry)? {
                 search.failed = Some((key, trouble));
             } else if round != file::Round::First && entry.is_some() {
                 *search.repeated.entry(key).or_default() += output.busy_time().saturating_sub(began);
@@ -438,6 +438,29 @@ impl Sender {
             *search.repeated.entry(key).or_default() += output.busy_time().saturating_sub(began);
             if !self.again.is_empty() {
                 return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads the other files with direct I/O again after a moment. Returns whether they are unchanged. An asynchronous
+    /// write changes the file's time when it is submitted, so it may have landed unnoticed after the last round.
+    fn read_unsettled(&mut self, shared: &Shared, output: &mut Output<'_>, search: &mut Search) -> io::Result<bool> {
+        let (mut access, time) = (shared.store().access(), now());
+        self.begin_round(file::Round::Check);
+        for (key, (digest, settles)) in self.files.unsettled.clone() {
+            let (entry, began) = (shared.store().index.present(&key), output.busy_time());
+            if let Some(entry) = entry {
+                self.files.note_change(&key, Some(entry.version), Some(entry.inode));
+                search.failed =
+                    self.send(&mut access, output, &key, Some(entry))?.map(|trouble| (key.clone(), trouble));
+                if !self.again.is_empty() || self.files.unsettled.get(&key).is_some_and(|(new, _)| *new != digest) {
+                    *search.repeated.entry(key).or_default() += output.busy_time().saturating_sub(began);
+                    return Ok(false);
+                }
+            }
+            if entry.is_none() || time > settles {
+                self.files.unsettled.remove(&key);
             }
         }
         Ok(true)

@@ -41,6 +41,11 @@ impl Shared {
         lock(&self.scanner)
     }
 
+    /// See [`Scanner::catch_up`].
+    pub(super) fn catch_up(&self, store: &mut Store) -> bool {
+        self.scanner().catch_up(store, &mut store.access())
+    }
+
     /// Locks the store. It fails unless this node is the writer and its index is complete, so that other nodes may copy
     /// from it.
     pub(super) fn writer(&self) -> io::Result<MutexGuard<'_, Store>> {

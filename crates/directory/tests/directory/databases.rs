@@ -174,17 +174,35 @@ fn relation_that_shrinks_during_its_transfer_is_read_again() {
 
 #[test]
 fn asynchronous_write_that_lands_late_belongs_to_the_moment_after_it() {
-    if !is_isolated() {
-        return;
+    if is_isolated() {
+        sh("touch databases");
+        assert_late_write_arrives("ibdata1", "1M");
     }
-    sh("touch databases; mkdir -p a/db; head -c 1M /dev/urandom >a/db/ibdata1; sync");
+}
+
+#[test]
+fn late_write_to_a_small_disk_image_belongs_to_the_moment_after_it() {
+    if is_isolated() {
+        assert_late_write_arrives("image", "1M");
+    }
+}
+
+#[test]
+fn late_write_to_a_tracked_disk_image_belongs_to_the_moment_after_it() {
+    if is_isolated() {
+        assert_late_write_arrives("image", "16M");
+    }
+}
+
+fn assert_late_write_arrives(name: &str, size: &str) {
+    sh(&format!("mkdir -p a/db; echo 4s >max_lag; head -c {size} /dev/urandom >a/db/{name}; sync"));
     let mut pair = Pair::running();
-    let mut writer = Command::new("python3").args(["-c", include_str!("slow_write.py")]).spawn().unwrap();
+    let mut writer = Command::new("python3").args(["-c", include_str!("slow_write.py"), name]).spawn().unwrap();
     pair.wait(|[a, b]| {
         writer.try_wait().unwrap().is_some_and(|it| !it.success())
             || (exists("b/db/ib_logfile0") && a.position == b.position)
     });
-    let is_equal = fs::read("a/db/ibdata1").unwrap() == fs::read("b/db/ibdata1").unwrap();
+    let is_equal = fs::read(format!("a/db/{name}")).unwrap() == fs::read(format!("b/db/{name}")).unwrap();
     sh("touch stop");
     assert!(writer.wait().unwrap().success() && is_equal);
 }

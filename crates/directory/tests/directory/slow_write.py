@@ -1,11 +1,12 @@
-"""Writes to a/db/ibdata1 with libaio, so slowly that the data lands seconds after the file's time has changed. Then writes a
-checkpoint to a/db/ib_logfile0, and keeps the first file open until there is a file `stop`."""
+"""slow_write.py NAME: writes to a/db/NAME with libaio, so slowly that the data lands seconds after the file's time has
+changed. Then writes a checkpoint to a/db/ib_logfile0, and keeps the first file open until there is a file `stop`."""
 
 import ctypes
 import mmap
 import os
 import platform
 import struct
+import sys
 import time
 from pathlib import Path
 
@@ -18,7 +19,7 @@ def call(*arguments):
     return ctypes.CDLL(None).syscall(*(ctypes.c_long(it) if isinstance(it, int) else it for it in arguments))
 
 
-descriptor, context, pages = os.open("a/db/ibdata1", os.O_RDWR | os.O_DIRECT), ctypes.c_long(), mmap.mmap(-1, SIZE)
+descriptor, context, pages = os.open(f"a/db/{sys.argv[1]}", os.O_RDWR | os.O_DIRECT), ctypes.c_long(), mmap.mmap(-1, SIZE)
 address, disk = ctypes.addressof(ctypes.c_char.from_buffer(pages)), os.fstat(descriptor).st_dev
 device, top = f"{os.major(disk)}:{os.minor(disk)}", Path("/sys/fs/cgroup/blkio")
 limit = "blkio.throttle.write_bps_device", f"{device} {SIZE // SECONDS}"

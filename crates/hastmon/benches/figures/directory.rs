@@ -1,6 +1,8 @@
 //! Measures a replicated directory, under hastmon and under lsyncd. lsyncd has no delay, syncs each file, and sends to
 //! an rsync daemon, without ssh or encryption. Its first copy is made by plain rsync.
 
+mod first_copy;
+mod in_place;
 mod postgresql;
 mod rate;
 mod sqlite;
@@ -10,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use self::first_copy::Tree;
 use self::rate::Load;
 use crate::booted::{
     COPY_TIMEOUT, await_ok, boot, observe_time, resource, serve, setting, standby, start_hastmon, switch_over,
@@ -49,6 +52,61 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         ],
         measure: |_| with_hastmon(),
         peer: Some((Peer::Lsyncd, |_| with_lsyncd())),
+    },
+    Measurement {
+        figures: &[figure("first copy: small files", "s", None)],
+        measure: |_| first_copy::with_hastmon(Tree::SmallFiles),
+        peer: Some((Peer::Lsyncd, |_| first_copy::with_rsync(Tree::SmallFiles))),
+    },
+    Measurement {
+        figures: &[figure("first copy: small files, by cp on one host", "s", None)],
+        measure: |_| first_copy::locally(Tree::SmallFiles),
+        peer: None,
+    },
+    Measurement {
+        figures: &[figure("first copy: a system's files", "s", None)],
+        measure: |_| first_copy::with_hastmon(Tree::Root),
+        peer: Some((Peer::Lsyncd, |_| first_copy::with_rsync(Tree::Root))),
+    },
+    Measurement {
+        figures: &[figure("first copy: a system's files, by cp on one host", "s", None)],
+        measure: |_| first_copy::locally(Tree::Root),
+        peer: None,
+    },
+    Measurement {
+        figures: &[figure("first copy: large files", "s", None)],
+        measure: |_| first_copy::with_hastmon(Tree::LargeFiles),
+        peer: Some((Peer::Lsyncd, |_| first_copy::with_rsync(Tree::LargeFiles))),
+    },
+    Measurement {
+        figures: &[figure("first copy: large files, by cp on one host", "s", None)],
+        measure: |_| first_copy::locally(Tree::LargeFiles),
+        peer: None,
+    },
+    Measurement {
+        figures: &[
+            figure("random writes: size of the file", "MB", None),
+            figure("random writes: age of the standby's copy, median", "s", None),
+            figure("random writes: age of the standby's copy, highest", "s", Some(2.0)),
+            figure("random writes: bytes read for each one written", "", Some(10.0)),
+            figure("random writes: CPU of the copier on the primary", "%", Some(5.0)),
+            figure("random writes: slowdown of another program", "%", Some(2.0)),
+            figure("random writes: read by both hosts for a switchover", "MB", None),
+        ],
+        measure: |_| in_place::random_writes(),
+        peer: None,
+    },
+    Measurement {
+        figures: &[
+            figure("InnoDB as files: size", "MB", None),
+            figure("InnoDB as files: commits", "1/s", None),
+            figure("InnoDB as files: age of the standby's copy, median", "s", None),
+            figure("InnoDB as files: age of the standby's copy, highest", "s", Some(5.0)),
+            figure("InnoDB as files: longest wait of a client", "s", Some(0.2)),
+            figure("InnoDB as files: CPU of the copier on the primary", "%", None),
+        ],
+        measure: |_| in_place::mariadb(),
+        peer: None,
     },
     Measurement {
         figures: &[
@@ -178,13 +236,18 @@ fn rsync_target() -> String {
     format!("{}::tree/", address("b"))
 }
 
-/// Starts an rsync daemon on b, and makes the first copy.
-fn copy_with_rsync(site: &Site, count: u32) -> f64 {
+/// Starts an rsync daemon on b, and returns the command that copies the tree there.
+fn serve_rsync(site: &Site) -> String {
     let (a, b, target) = (site.machine("a"), site.machine("b"), rsync_target());
     b.save("/srv/rsyncd.conf", "uid = 0\ngid = 0\nreverse lookup = no\n[tree]\npath = /srv/tree\nread only = no\n");
     serve(b, "rsync --daemon --no-detach --config=/srv/rsyncd.conf");
     wait_for("rsync listens", || a.run(&["rsync", &target], WAIT_TIMEOUT).0 == Some(0));
-    first_copy(site, count, || work(a, &format!("rsync -aHAXS /srv/tree/ {target}")))
+    format!("rsync -aHAXS /srv/tree/ {target}")
+}
+
+fn copy_with_rsync(site: &Site, count: u32) -> f64 {
+    let command = serve_rsync(site);
+    first_copy(site, count, || work(site.machine("a"), &command))
 }
 
 fn copy_with_hastmon(site: &Site, count: u32) -> f64 {

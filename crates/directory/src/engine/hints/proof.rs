@@ -13,7 +13,7 @@ use super::trace::{Trace, in_sysfs};
 use crate::engine::dir::{Dir, Stat};
 
 /// The test write is large enough for a stacked device to split it.
-const TEST_BYTES: u32 = 1 << 20;
+const TEST_BYTES: u32 = 256 << 10;
 
 /// Why a large file is read whole.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::output::Output;
+use super::tablespaces::LANDING_TIME;
 use super::transfer::Transfer;
 use super::write_pattern::WritePattern;
 use super::writeback::{DAMAGED, Writeback};
@@ -117,6 +118,9 @@ pub(super) struct Files {
     /// The same for tracked files.
     tracked: Cache<Known>,
     verifier: Verifier,
+    /// The files with direct I/O to which a write may be under way, besides the tablespaces. Each has the digest that was
+    /// last sent, and the time at which every write before its last change has landed.
+    pub(super) unsettled: BTreeMap<Key, (u128, Duration)>,
     /// The hashes of the standby's content that were asked for in advance, by each file's ID.
     asked: BTreeMap<u64, Hashes>,
     /// Rises for each small file that a comparison has found unchanged in this request, and falls for each changed one.
@@ -157,7 +161,7 @@ impl Files {
     pub(super) fn new(hints: Hints, reader: u64) -> Self {
         let (seed, round, writeback, installed, holders, former_inodes, staged, doubted, polled, written) =
             Default::default();
-        let (known, verifier, asked, matches, readings, unconfirmed, confirms, queued, chunk, owners) =
+        let (known, verifier, unsettled, asked, matches, readings, unconfirmed, confirms, queued, chunk, owners) =
             Default::default();
         let (tracked, owners_until) = (Cache::for_tracked_files(), Duration::ZERO);
         Self {
@@ -176,6 +180,7 @@ impl Files {
             known,
             tracked,
             verifier,
+            unsettled,
             asked,
             matches,
             readings,
@@ -495,8 +500,11 @@ impl Files {
     ) -> io::Result<()> {
         let (mut hashes, pattern) = self.origin(output, &mut header, entry.inode, known)?;
         let (version, chunks) = (header.label.version, header.size.div_ceil(hashes.chunk_bytes()));
+        let is_tablespace = servers::is_tablespace(header.key.split().1);
+        let is_direct = is_tablespace || self.written.get(&entry.inode) == Some(&WriteMode::Direct);
         let may_read_ends = matches!(self.round, Round::First | Round::Later)
             && entry.kind != Kind::Database
+            && !(is_direct && header.is_tracked)
             && chunks > MAX_WHOLE_CHUNKS
             && self.readings.len() < FEW_FILES;
         let log = pattern.filter(|pattern| may_read_ends && pattern.is_sequential());
@@ -506,8 +514,6 @@ impl Files {
         if may_defer {
             header.label.version = Version(random());
         }
-        let is_direct =
-            self.written.get(&entry.inode) == Some(&WriteMode::Direct) || servers::is_tablespace(header.key.split().1);
         if header.is_tracked {
             self.hints.begin(file, self.reader, hashes.digest())?;
         }
@@ -521,6 +527,8 @@ impl Files {
         if header.is_tracked {
             self.hints.finish(file, self.reader, hashes.digest(), &Ranges::default(), &sent)?;
         }
+        let may_land_later = is_direct && !(is_tablespace && entry.kind == Kind::Database) && log.is_none();
+        self.note_unsettled(&header.key, may_land_later.then(|| hashes.digest()));
         let pattern = pattern.map_or_else(|| WritePattern::begin(&changes), |pattern| pattern.after(&changes));
         let (key, sent) = (header.key.clone(), std::mem::replace(&mut header.label.version, version));
         if header.size <= SMALL_BYTES && matches!(header.origin, Origin::Hashed) {
@@ -544,6 +552,15 @@ impl Files {
             self.readings.insert(key, Reading { file: file.try_clone()?, header, sent, read, is_direct });
         }
         Ok(())
+    }
+
+    /// Enters the digest of a file in [`unsettled`](Self::unsettled), or without one removes the file.
+    fn note_unsettled(&mut self, key: &Key, digest: Option<u128>) {
+        let settles = match self.unsettled.remove(key) {
+            Some((_, settles)) if self.round == Round::Check => settles,
+            _ => now() + LANDING_TIME,
+        };
+        self.unsettled.extend(digest.map(|digest| (key.clone(), (digest, settles))));
     }
 
     /// The ranges of a file that may differ from the standby's content. Only data that is on the disk has left hints, so

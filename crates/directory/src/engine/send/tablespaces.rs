@@ -14,7 +14,7 @@ use crate::engine::store::{Cause, Store};
 use crate::servers::is_tablespace;
 
 /// A write has landed this long after it was submitted. The kernel reports a disk that takes longer as hung.
-const LANDING_TIME: Duration = Duration::from_secs(120);
+pub(super) const LANDING_TIME: Duration = Duration::from_secs(120);
 /// Before Linux 6.13, writes within one tick of the clock give a file the same time. This is two of the longest ticks.
 pub(super) const CLOCK_TICKS: Duration = Duration::from_millis(20);
 

@@ -1,26 +1,17 @@
 //! Measures a PostgreSQL that moves as files, under pgbench and with a checkpoint every 30 s.
 
-use std::fs;
 use std::time::Duration;
 
-use super::{hosts, ticks};
+use super::hosts;
+use super::in_place::{CLOCK, age, observe};
 use crate::booted::{COPY_TIMEOUT, await_ok, resource, setting, start_hastmon, time_until, work};
-use crate::cluster::median;
 use hastmon_harness::cluster::machine::{Machine, postgresql_bin};
-use hastmon_harness::time::pause;
 use hastmon_harness::waiting::now;
 
 const DATA: &str = "/srv/tree/db";
 const AS_USER: &str = "/usr/bin/setpriv --reuid=postgres --regid=postgres --clear-groups";
 /// The size of pgbench's tables for each unit of its scale.
 const MB_OF_SCALE: u32 = 15;
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-/// Writes the time since the boot to a file in the tree. The standby's file then shows the time of its moment.
-const CLOCK: &str = "import os, time
-file = os.open('/srv/tree/clock', os.O_WRONLY | os.O_CREAT)
-while True:
-    os.pwrite(file, b'%016.3f' % time.clock_gettime(time.CLOCK_BOOTTIME), 0)
-    time.sleep(0.1)";
 
 fn commits(node: &Machine) -> Option<f64> {
     let query = ["psql", "-U", "postgres", "-Atc", "SELECT count(*) FROM pgbench_history"];
@@ -51,22 +42,16 @@ pub(super) fn as_files() -> Vec<f64> {
     start_hastmon(&site, &resource("wiki", &format!("directory /srv/tree databases=allow\n{server}")));
     await_ok(&site, COPY_TIMEOUT);
     let _clock = a.begin(&["python3", "-c", CLOCK]);
-    let age = || Some(now().as_secs_f64() - fs::read_to_string(b.path("/srv/tree/clock")).ok()?.parse::<f64>().ok()?);
-    time_until(|| age().is_some_and(|seconds| seconds < 1.0) && commits(a).is_some());
+    time_until(|| age(b).is_some_and(|seconds| seconds < 1.0) && commits(a).is_some());
     let load = format!("pgbench -U postgres -n -c 8 -R {rate} -T {seconds} -l --log-prefix=/srv/waits postgres");
-    let (load, began, cpu_before) = (a.begin(&["sh", "-c", &load]), now(), ticks(a)[0]);
-    let mut ages = Vec::new();
-    while load.wait(Duration::ZERO).is_none() {
-        pause(SAMPLE_INTERVAL);
-        ages.extend(age());
-    }
+    let (load, began) = (a.begin(&["sh", "-c", &load]), now());
+    let [usual, highest, cpu] = observe(&site, || load.wait(Duration::ZERO).is_none());
     assert_eq!(load.wait(Duration::ZERO), Some(0), "{}", load.output());
-    let (took, cpu, done) = ((now() - began).as_secs_f64(), ticks(a)[0] - cpu_before, commits(a).unwrap());
-    let (highest, wait) = (ages.iter().copied().fold(0.0, f64::max), longest_wait(a));
-    time_until(|| age().is_some_and(|seconds| seconds < 5.0));
+    let (rate, wait) = (commits(a).unwrap() / (now() - began).as_secs_f64(), longest_wait(a));
+    time_until(|| age(b).is_some_and(|seconds| seconds < 5.0));
     a.power_off();
     let back = time_until(|| commits(b).is_some());
     let check = b.run(&["pg_amcheck", "-U", "postgres", "--install-missing", "postgres"], COPY_TIMEOUT);
     assert_eq!(check.0, Some(0), "{}", check.1);
-    vec![megabytes.into(), done / took, median(ages), highest, wait, cpu / took, back]
+    vec![megabytes.into(), rate, usual, highest, wait, cpu, back]
 }
