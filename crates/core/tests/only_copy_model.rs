@@ -1,4 +1,5 @@
-//! An exhaustive search for two primaries while the only in-sync copy pins its votes (rules O1 to O4 of `docs/lease.md`).
+//! An exhaustive search for two primaries while the only in-sync copy pins its votes (rules O1 to O4 of
+//! `docs/internals/lease.md`).
 //!
 //! Node a holds the lease with the only copy, b has missed its removal from the set, and w is the witness. The voters,
 //! their sets and the claim are the daemon's own types. Messages are lost, delayed and reordered. Replication is

@@ -12,7 +12,7 @@
 //! | `kill` | Ends all writes at once, including a promotion that was interrupted. Leaves a standby alone. |
 //! | `status` | Running if the copy is writable. Stopped if it is a standby or no process of it is left. |
 //!
-//! `docs/in-sync.md` has the rules that decide which copy may be promoted.
+//! `docs/internals/in-sync.md` has the rules that decide which copy may be promoted.
 
 #![no_std]
 

@@ -1,4 +1,5 @@
-//! Tests of rule R7 in docs/in-sync.md: of two hosts, an outdated copy never wins with its peer's assumed vote.
+//! Tests of rule R7 in docs/internals/in-sync.md: of two hosts, an outdated copy never wins with its peer's assumed
+//! vote.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The casting vote: the right of one of two nodes to assume the other's vote although that node may be alive. At most
-//! one node has it. `docs/lease.md` states the rules K1 to K5.
+//! one node has it. `docs/internals/lease.md` states the rules K1 to K5.
 
 use super::record::VoteRecord;
 

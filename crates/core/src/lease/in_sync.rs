@@ -2,7 +2,7 @@
 //! with their votes, and only a member may become primary.
 //!
 //! [`voter`] has the rules for storing the set and judging a candidate, and [`holder`] those for changing it.
-//! `docs/in-sync.md` states them, with the argument for their safety.
+//! `docs/internals/in-sync.md` states them, with the argument for their safety.
 
 pub mod holder;
 pub mod voter;

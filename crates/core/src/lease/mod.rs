@@ -5,8 +5,8 @@
 //! a vote, and [`claim`] counts the votes of a candidate or a holder. [`record`] is the vote record on disk. None of
 //! them accesses a clock, the network or a disk.
 //!
-//! `docs/lease.md` states the rules, the assumptions and the safety argument, including pauses, membership changes,
-//! fencing and two-node clusters.
+//! `docs/internals/lease.md` states the rules, the assumptions and the safety argument, including pauses, membership
+//! changes, fencing and two-node clusters.
 
 pub mod casting_vote;
 pub mod claim;

@@ -1,8 +1,8 @@
 //! The peer of a node that is one of two voters: whether its vote must be requested, and whether it may have newer data.
 //!
 //! [`PairPeer`] holds this knowledge for as long as the daemon runs. The [`Claim`](super::claim::Claim) of each role
-//! machine has a working copy, the [`Assumption`], which follows that machine's own sessions. `docs/lease.md` states the
-//! rules T1, T8 and K1 to K5, and `docs/in-sync.md` the rule R7.
+//! machine has a working copy, the [`Assumption`], which follows that machine's own sessions. `docs/internals/lease.md`
+//! states the rules T1, T8 and K1 to K5, and `docs/internals/in-sync.md` the rule R7.
 
 use alloc::string::String;
 

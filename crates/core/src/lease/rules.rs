@@ -1,6 +1,6 @@
-//! Names for the safety rules that prevent two primaries (see `docs/lease.md`). A build with the feature `mutations`
-//! can disable a rule, to show that the simulator detects the resulting failure. In any other build all rules are
-//! enabled, and the checks compile to nothing.
+//! Names for the safety rules that prevent two primaries (see `docs/internals/lease.md`). A build with the feature
+//! `mutations` can disable a rule, to show that the simulator detects the resulting failure. In any other build all
+//! rules are enabled, and the checks compile to nothing.
 
 use hastmon_replica::mutations::{self, GateRule};
 

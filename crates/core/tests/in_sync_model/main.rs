@@ -1,6 +1,6 @@
 //! An exhaustive search of small clusters for the promotion of a copy that lacks an acknowledged write. [`world`] defines
 //! what can happen, and [`pair`] searches two hosts.
-//! `docs/in-sync.md` has the rules, and the command for the larger searches.
+//! `docs/internals/in-sync.md` has the rules, and the command for the larger searches.
 
 #![cfg(test)]
 

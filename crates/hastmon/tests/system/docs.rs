@@ -249,6 +249,7 @@ fn pages() -> BTreeMap<PathBuf, String> {
     let inside = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let all = inside(root())
         .chain(inside(root().join("docs")))
+        .chain(inside(root().join("docs/internals")))
         .filter(|path| path.extension().is_some_and(|end| end == "md"));
     all.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()
 }

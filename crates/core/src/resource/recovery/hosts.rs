@@ -1,5 +1,5 @@
 //! Decides when a host counts as replaced or removed, and what a host does when it learns that about itself. The rules
-//! are D1 to D5 in `docs/lease.md`.
+//! are D1 to D5 in `docs/internals/lease.md`.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};

@@ -1,5 +1,5 @@
 //! The primary's side of replication: begins and ends the lead, and takes changes of the in-sync set to the voters.
-//! `docs/in-sync.md` states the rules R1 to R16.
+//! `docs/internals/in-sync.md` states the rules R1 to R16.
 
 use alloc::boxed::Box;
 use alloc::string::String;

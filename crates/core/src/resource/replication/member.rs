@@ -2,7 +2,7 @@
 //!
 //! The voters check the in-sync set again, each with its own record. The check here keeps a node from campaigning
 //! without a chance, and covers a holder whose copy has changed since the election. With an assumed vote, it is the only
-//! one. `docs/in-sync.md` states the rules R1 to R15.
+//! one. `docs/internals/in-sync.md` states the rules R1 to R15.
 
 use alloc::format;
 use alloc::string::String;

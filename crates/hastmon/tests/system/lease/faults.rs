@@ -78,7 +78,7 @@ fn frozen_host_is_replaced_and_stops_at_once_when_it_wakes() {
     lab.wait_after(thawed, "a", "down res");
     lab.wait_status("a", "secondary", "stopped");
     wait_line(&lab, "a", &["no majority has renewed the lease, which expired"]);
-    // As docs/lease.md states, the resource keeps running only for as long as `stop` takes.
+    // As docs/internals/lease.md states, the resource keeps running only for as long as `stop` takes.
     let found = overlaps(&lab.events());
     assert!(found.iter().all(|overlap| overlap.until_ns.is_some()) && found.len() <= 1, "{found:?}");
     let after = lab.events().into_iter().filter(|event| event.at_ns + 10_000_000 >= thawed && event.node == "a");
@@ -137,7 +137,7 @@ mod slow {
     #[test]
     fn stop_that_exceeds_its_budget_is_reported_at_once() {
         let Some(lab) = plan(&["a", "b", "w", "v"]).set("stop_timeout", "2").hosts() else { return };
-        // The lease cannot prevent this overlap without fencing; see docs/lease.md.
+        // The lease cannot prevent this overlap without fencing; see docs/internals/lease.md.
         lab.allow_overlap();
         lab.before_hook("a", "stop", "exec sleep 1000");
         lab.run_standard();
