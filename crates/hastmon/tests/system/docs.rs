@@ -37,7 +37,7 @@ const TUTORIAL_PAGES: [&str; 15] = [
     "docs/migrating.md",
     "docs/shared-witness.md",
     "docs/postgresql.md",
-    "docs/postgresql-backups.md",
+    "docs/encryption.md",
     "docs/application.md",
     "docs/compose.md",
     "docs/patroni.md",
