@@ -20,7 +20,8 @@ use crate::kernel::variant::Variant;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// How long docs/internals/replication.md lets a new primary wait for the last writes of one that has released the lease.
+/// How long docs/internals/replication.md lets a new primary wait for the last writes of one that has released the
+/// lease.
 const LAST_WRITES_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

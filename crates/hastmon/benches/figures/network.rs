@@ -1,4 +1,4 @@
-//! Measures needless stops on a bad network, the return after a blackout, and the profiles of `docs/times.md`.
+//! Measures needless stops on a bad network, the return after a blackout, and the profiles of `docs/lease.md`.
 
 use std::time::Duration;
 
