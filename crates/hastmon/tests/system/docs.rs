@@ -37,7 +37,7 @@ const TUTORIAL_PAGES: [&str; 15] = [
     "docs/migrating.md",
     "docs/shared-witness.md",
     "docs/postgresql.md",
-    "docs/postgresql-backups.md",
+    "docs/encryption.md",
     "docs/application.md",
     "docs/compose.md",
     "docs/patroni.md",
@@ -249,6 +249,7 @@ fn pages() -> BTreeMap<PathBuf, String> {
     let inside = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let all = inside(root())
         .chain(inside(root().join("docs")))
+        .chain(inside(root().join("docs/internals")))
         .filter(|path| path.extension().is_some_and(|end| end == "md"));
     all.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()
 }
