@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hastmon_host::os::sysexits;
+use hastmon_sys::files;
 use rustix::fs::{Mode, fchmod};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, bind, connect, listen, socket_with};
@@ -60,9 +61,16 @@ impl ControlSocket {
     /// See [`ControlError`].
     pub(super) fn bind(path: &str) -> Result<Self, ControlError> {
         let path = std::path::absolute(path).map_err(|source| ControlError::Io { path: path.into(), source })?;
-        remove_stale(&path)?;
         let failed = |source| ControlError::Io { path: path.clone(), source };
-        let listener = listen_privately(&path).map_err(failed)?;
+        // hastmonctl waits for a restart only while a socket exists, so a dead daemon's is replaced in one step. A path
+        // of the greatest length leaves no room for a second name.
+        let beside = files::sibling(&path, "", "~");
+        let first = if is_stale(&path)? && SocketAddrUnix::new(&beside).is_ok() { &beside } else { &path };
+        if is_stale(first)? {
+            std::fs::remove_file(first).map_err(failed)?;
+        }
+        let listener = listen_privately(first).map_err(failed)?;
+        std::fs::rename(first, &path).map_err(failed)?;
         let identity = identity_of(&path).map_err(failed)?;
         Ok(Self { listener, path, identity })
     }
@@ -106,15 +114,15 @@ fn identity_of(path: &Path) -> io::Result<(u64, u64)> {
     Ok((file.dev(), file.ino()))
 }
 
-/// Removes the socket file of a dead daemon.
-fn remove_stale(path: &Path) -> Result<(), ControlError> {
+/// Whether the path has the socket of a dead daemon, or else nothing.
+fn is_stale(path: &Path) -> Result<bool, ControlError> {
     let failed = |source| ControlError::Io { path: path.to_path_buf(), source };
     match std::fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(failed(error)),
         Ok(file) if !file.file_type().is_socket() => Err(ControlError::NotASocket(path.to_path_buf())),
         Ok(_) => match try_connect(path) {
-            Err(Errno::CONNREFUSED) => std::fs::remove_file(path).map_err(failed),
+            Err(Errno::CONNREFUSED) => Ok(true),
             // A full backlog also means that a process is listening.
             Ok(()) | Err(Errno::AGAIN) => Err(ControlError::InUse(path.to_path_buf())),
             Err(error) => Err(failed(error.into())),
@@ -196,6 +204,21 @@ mod tests {
             let socket = bind_control(&path).unwrap();
             assert!(matches!(bind_control(&path), Err(ControlError::InUse(_))));
             drop(socket);
+        });
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn stale_socket_is_replaced_without_a_time_in_which_there_is_none() {
+        use rustix::fs::inotify::{CreateFlags, WatchFlags, add_watch, init};
+        in_runtime(|| {
+            let (dir, deletions) = (tempfile::tempdir().unwrap(), init(CreateFlags::NONBLOCK).unwrap());
+            let path = dir.path().join("ctl");
+            drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+            add_watch(&deletions, dir.path(), WatchFlags::DELETE).unwrap();
+            let _socket = bind_control(&path).unwrap();
+            assert_eq!(rustix::io::read(&deletions, &mut [0; 512]), Err(Errno::AGAIN));
+            assert_eq!((try_connect(&path), std::fs::read_dir(dir.path()).unwrap().count()), (Ok(()), 1));
         });
     }
 
