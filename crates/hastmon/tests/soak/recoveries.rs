@@ -60,6 +60,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
     Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
     Recovery { name: "mapped-writer", suits: files::suits, play: files::lose_a_mapped_writer },
+    Recovery { name: "large-file", suits: files::suits, play: files::rewrite_a_large_file },
     Recovery { name: "single-file", suits: files::suits, play: files::replace_a_single_file },
     Recovery { name: "recovered-files", suits: files::suits, play: files::recover_without_the_last_primary },
     Recovery { name: "discarded-files", suits: files::suits, play: files::discard_from_the_new_primary },

@@ -23,6 +23,22 @@ for count in itertools.count():
 const MAPPED_COUNT: u64 = 150;
 /// A failover may lose this many of its last writes.
 const MAPPED_AT_RISK: u64 = 50;
+/// `write FILE` continues to put each step's number into a page that follows from it, and then into the first page.
+/// `check FILE` prints the number of steps, and fails unless all pages are those of one moment.
+const LARGE_FILE: &str = r#"import itertools, os, random, sys, time
+PAGES, PAGE = 4096, 4096
+file = os.open(sys.argv[2], os.O_RDWR)
+read = lambda page: int.from_bytes(os.pread(file, 8, page * PAGE), "big")
+page_of = lambda step: random.Random(step).randrange(1, PAGES)
+if sys.argv[1] == "write":
+    for step in itertools.count(read(0) + 1):
+        for page in page_of(step), 0:
+            os.pwrite(file, step.to_bytes(8, "big"), page * PAGE)
+        time.sleep(0.01)
+steps = read(0)
+expected = {page_of(step): step for step in range(1, steps + 1)}
+wrong = [page for page in range(1, PAGES) if read(page) not in (expected.get(page, 0), steps + 1)]
+sys.exit(f"pages {wrong} are wrong after {steps} steps" if wrong else print(steps))"#;
 const SINGLE_FILE: &str = "/var/lib/wiki.conf";
 
 /// The sequences need a failover without an operator, to a known node.
@@ -48,6 +64,28 @@ pub(super) fn lose_a_mapped_writer(scene: &mut Scene, case: &mut Case) -> Result
         arrived if arrived + MAPPED_AT_RISK >= written => Ok(()),
         arrived => Err((Check::FileLost, format!("{} has {arrived} of {written} writes through a mapping", new.name))),
     }
+}
+
+/// A large file changes in place before a switchover, and again during a failover. Only its written blocks may be read.
+pub(super) fn rewrite_a_large_file(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, [first, second], file) = (scene.cluster, gather(scene, "wiki")?, format!("{}/large", wiki::TREE));
+    let steps = |node: &Machine| {
+        let output = node.output(&["python3", "-c", LARGE_FILE, "check", &file]);
+        output.stdout.trim().parse::<u64>().map_err(|_| (Check::FileLost, format!("on {}: {output:?}", node.name)))
+    };
+    first.shell(&format!("rm -f {file}; fallocate -l 16M {file}"));
+    let writer = first.begin(&["python3", "-c", LARGE_FILE, "write", &file]);
+    require(cluster, "hints are in use", || {
+        unwrapped(cluster, first.name, "status wiki").contains("only the written")
+    })?;
+    pause(BEYOND_LEASE);
+    drop(writer);
+    succeed(cluster, first.name, "switchover wiki")?;
+    await_ok(cluster, second.name)?;
+    let (moved, _writer) = (steps(second)?, second.begin(&["python3", "-c", LARGE_FILE, "write", &file]));
+    pause(BEYOND_LEASE);
+    fail_over(cluster, case, second, first)?;
+    if steps(first)? > moved { Ok(()) } else { Err((Check::FileLost, format!("{file} has no step after the move"))) }
 }
 
 /// A single file gets its line, which stays for the later rounds. An editor replaces the file before a switchover, and
