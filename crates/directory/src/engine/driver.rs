@@ -96,6 +96,8 @@ pub(super) struct Driver {
     /// The trees were complete when this node was ordered to lead. Files that have vanished since were deleted by the
     /// starting service, and are no sign of an accident.
     leads_intact: bool,
+    /// This standby had no changed file when it was ordered to lead.
+    leads_unchanged: bool,
     /// An operator has run `replica confirm`. The files that the running pass does not find then count as deleted.
     is_confirmed: bool,
     pass: Option<PassRequest>,
@@ -122,6 +124,7 @@ impl Driver {
             has_failed_disk: false,
             was_leading: false,
             leads_intact: false,
+            leads_unchanged: false,
             is_confirmed: false,
             pass: None,
             answers: FilesReport::default(),
@@ -245,8 +248,11 @@ impl Driver {
         // were deleted by the starting service, and do not count as lost.
         let was_leading = std::mem::replace(&mut self.was_leading, matches!(order.goal, Goal::Lead { .. }));
         shared.hints.set_distrusted(store.record.missed_hint > 0);
+        self.leads_unchanged &= self.was_leading;
         if self.was_leading && !was_leading && !store.record.is_writer {
-            store.record.whole = store.record.whole.min(intact_until(&store.index));
+            let intact = intact_until(&store.index);
+            (store.record.whole, self.leads_unchanged) =
+                (store.record.whole.min(intact), self.has_passed && intact == u64::MAX);
             lock(&shared.held).hand_to(&shared.hints, &store);
         }
         if self.was_leading != was_leading {
@@ -295,7 +301,7 @@ impl Driver {
             store.feeds.clear();
         }
         if !store.is_recording && self.fault.is_none() {
-            store.adopt();
+            store.adopt(std::mem::take(&mut self.leads_unchanged));
             (store.is_recording, store.stopped_at) = (true, None);
         }
     }
@@ -309,7 +315,7 @@ impl Driver {
         let (request, is_first) = (self.pass.take(), !std::mem::replace(&mut self.has_passed, true));
         let is_due = request.is_some() || (is_first && !matches!(order.goal, Goal::Follow { .. }));
         if store.record.is_writer && !store.is_recording && is_due && identity::emptied(store).is_none() {
-            store.adopt();
+            store.adopt(false);
         }
         if let Some(request) = request {
             self.answers.full_pass = Some(request.number);

@@ -311,9 +311,11 @@ impl Store {
 
     /// Gives versions to all changes that were made while this node was not recording. Only the writer may do this, and
     /// only if its trees are not refused: the standbys remove the files that are missing here.
-    pub(super) fn adopt(&mut self) {
+    ///
+    /// `is_by_service`: all those changes are from the start of the service, so no disk has been restored.
+    pub(super) fn adopt(&mut self, is_by_service: bool) {
         let (offset, intact) = (self.record.offset, self.record.terms.last().map_or(0, |term| term.whole));
-        if intact_until(&self.index) != u64::MAX {
+        if !is_by_service && intact_until(&self.index) != u64::MAX {
             self.record.adopted = offset + 1;
             // Dropping the feeds makes the standbys connect again, and so get the record with the new `adopted`.
             self.feeds.clear();

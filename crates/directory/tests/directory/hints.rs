@@ -282,9 +282,21 @@ fn planned_moves_of_a_database_read_little() {
     Writer::start("direct", "a/db/busy.ibd").step(&mut pair);
     for (from, to) in [(A, "b"), (B, "a"), (A, "b")] {
         let read = bytes_read(|| {
-            pair.hand_over(from);
+            // The server writes before the new primary has heard of its start.
+            pair.evidence[1 - from].files.awaits_service = true;
+            pair.hand_over_until_start(from);
             let mut writer = Writer::start("direct", &format!("{to}/db/busy.ibd"));
             writer.write();
+            pair.wait(|_| {
+                fs::read_to_string(format!("{to}.state/index"))
+                    .unwrap()
+                    .rsplit("busy.ibd")
+                    .next()
+                    .unwrap()
+                    .contains("Changed")
+            });
+            pair.evidence[1 - from].files.awaits_service = false;
+            pair.reach(1 - from, CopyState::Writable);
             pair.follow(from, Rebuild::IfNeeded);
             writer.step(&mut pair);
         });

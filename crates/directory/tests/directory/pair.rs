@@ -135,11 +135,15 @@ impl Pair {
     }
 
     pub(crate) fn promote(&mut self, node: usize) {
+        self.start_service(node);
+        self.reach(node, CopyState::Writable);
+    }
+
+    fn start_service(&mut self, node: usize) {
         self.serial += 1;
         self.goals[node] = Goal::Lead { epoch: self.serial, wait_for: None };
         self.reach(node, CopyState::Standby);
         directory::hooks("app", NAMES[node]).start().unwrap();
-        self.reach(node, CopyState::Writable);
     }
 
     pub(crate) fn demote(&mut self, node: usize) {
@@ -212,11 +216,17 @@ impl Pair {
     /// A planned move, up to the promotion.
     #[track_caller]
     pub(crate) fn hand_over(&mut self, from: usize) {
+        self.hand_over_until_start(from);
+        self.reach(1 - from, CopyState::Writable);
+    }
+
+    #[track_caller]
+    pub(crate) fn hand_over_until_start(&mut self, from: usize) {
         self.demote(from);
         let pass = Some(self.serial);
         self.evidence[from].files.full_pass = pass;
         self.wait(|all| all[from].files.as_ref().unwrap().full_pass == pass && all[A].position == all[B].position);
-        self.promote(1 - from);
+        self.start_service(1 - from);
     }
 }
 

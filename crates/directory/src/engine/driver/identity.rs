@@ -34,7 +34,7 @@ pub(super) fn has_failed_disk(store: &Store) -> bool {
 /// remove them too.
 pub(super) fn accept_missing(store: &mut Store) {
     if store.record.is_writer {
-        store.adopt();
+        store.adopt(false);
     } else {
         store.revise(&|entry| entry.state == State::Missing, &mut |store, key, _| store.set(key, None));
     }
