@@ -82,6 +82,10 @@ pub(super) struct Record {
     /// has reached this offset. The copy uses no more hints until an operator rebuilds it.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) missed_hint: u64,
+    /// The [`Entry::inode`]s of a standby's tracked files. Their slow comparison ends with the connection, so they are
+    /// compared on the next one, whatever their versions.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) tracked: BTreeSet<u32>,
     /// A user or group that owns files on the primary, and that this host lacks.
     pub(super) unknown_owner: Option<String>,
 }

@@ -303,6 +303,8 @@ impl Driver {
         if !store.is_recording && self.fault.is_none() {
             store.adopt(std::mem::take(&mut self.leads_unchanged));
             (store.is_recording, store.stopped_at) = (true, None);
+            let tracked = std::mem::take(&mut store.record.tracked);
+            store.renew(&tracked);
         }
     }
 

@@ -73,8 +73,11 @@ impl HeldHashes {
 /// primary before, the cause may be a missed hint, and the file may have a write that the present primary lacks.
 pub(super) fn refetch(store: &mut Store, key: &Key) -> io::Result<()> {
     let path = store.roots.show(key);
-    let _ =
-        writeln!(io::stderr(), "{path} differs from the primary's file, and is copied again. Check this host's disk");
+    let _ = writeln!(
+        io::stderr(),
+        "{path} no longer has the content that was copied, so it is set aside and copied again. If this host was the \
+         primary before, the present one may lack a write. Otherwise check this host's disk"
+    );
     if let Some(entry) = store.examine(&mut store.access(), key, Cause::default())? {
         store.set(key, Some(Entry { state: State::Changed, ..entry }));
         store.local.add(key, None);

@@ -233,6 +233,13 @@ impl Hints {
         Ok(())
     }
 
+    /// Makes the next hint for each reader the whole file.
+    pub(super) fn forget(&self, stat: &Stat) {
+        if let Some(file) = lock(&self.state).file(stat) {
+            file.mark(&Ranges::all());
+        }
+    }
+
     /// Removes and returns the ranges that the reader must read. The file must just have been synced.
     pub(super) fn take(&self, file: &File, reader: u64) -> Ranges {
         lock(&self.state).refresh(file, reader).map_or_else(Ranges::all, |it| std::mem::take(&mut it.written))

@@ -144,6 +144,8 @@ impl Pull {
             let Store { record, index, .. } = &mut *store;
             record.give_up(index);
         }
+        let tracked = store.record.tracked.clone();
+        store.renew(&tracked);
         // The marks must be on disk first. The new record no longer shows that this copy has diverged, so a restart
         // could not make them again.
         store.commit();

@@ -499,8 +499,7 @@ fn distrust_hints(shared: &Shared, key: &Key) -> io::Result<()> {
         "the kernel has not reported a write to {path}, so large files are read whole from now on"
     );
     shared.hints.set_distrusted(true);
-    let tracked = shared.hints.stop();
-    store.revise(&|entry| tracked.contains(&entry.inode), &mut |store, key, entry| store.renew(key, entry));
+    store.renew(&shared.hints.stop());
     (store.record.missed_hint, store.has_news, store.stopped_at) = (store.record.offset + 1, true, None);
     store.feeds.clear();
     store.commit();

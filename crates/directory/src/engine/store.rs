@@ -265,11 +265,15 @@ impl Store {
         }
     }
 
-    /// Gives an unchanged file of the writer a new version, so that the standbys compare it.
-    pub(super) fn renew(&mut self, key: &Key, entry: Entry) {
-        if entry.state == State::Clean {
-            self.publish(key, Some(Entry { version: Version(random()), ..entry }));
+    /// Gives the unchanged files with these inodes new versions, so that the nodes compare their content.
+    pub(super) fn renew(&mut self, inodes: &BTreeSet<u32>) {
+        if inodes.is_empty() {
+            return;
         }
+        let change = if self.is_recording { Self::publish } else { Self::set };
+        self.revise(&|entry| entry.state == State::Clean && inodes.contains(&entry.inode), &mut |store, key, entry| {
+            change(store, key, Some(Entry { version: Version(random()), ..entry }));
+        });
     }
 
     /// Remembers that the primary has had a file of this name, and no longer has it.

@@ -269,6 +269,30 @@ fn hint_that_was_missed_just_before_a_move_leaves_the_write_set_aside() {
 }
 
 #[test]
+fn missed_hint_does_not_outlast_a_restart_a_rebuild_or_a_failover() {
+    if !is_isolated() {
+        return;
+    }
+    let (mut pair, mut writer) = start("direct", 8 << 20);
+    miss_hints(&mut pair, &mut writer);
+    pair.follow(B, Rebuild::Replace(pair.reports[B].copy.unwrap()));
+    pair.converge();
+    pair.follow(B, Rebuild::IfNeeded);
+    miss_hints(&mut pair, &mut writer);
+    pair.copies = [None, None];
+    [A, B].into_iter().for_each(|node| pair.boot(node));
+    pair.converge();
+    pair.says(B, HINTED);
+    miss_hints(&mut pair, &mut writer);
+    pair.copies[A] = None;
+    pair.demote(A);
+    pair.promote(B);
+    pair.boot(A);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.converge();
+}
+
+#[test]
 fn planned_moves_of_a_database_read_little() {
     if !is_isolated() {
         return;

@@ -127,8 +127,8 @@ mod tests {
 
     /// A random file: for each byte its place on the disk, and the same as extents.
     fn file(seed: u64) -> (Vec<Option<u64>>, Vec<Extent>) {
-        let (mut places, mut extents) = (vec![None; SIZE as usize], Vec::new());
-        for start in (0..SIZE).step_by(5).filter(|start| mix(&[seed, *start]) % 4 > 0) {
+        let (mut places, mut extents) = (Vec::from_iter((0..SIZE).map(|_| None)), Vec::new());
+        for start in (0..SIZE).step_by(5).filter(|start| !mix(&[seed, *start]).is_multiple_of(4)) {
             let (end, disk) = (start + 1 + mix(&[seed, start, 1]) % 5, start * (mix(&[seed, start, 2]) % 2) + seed % 2);
             (start..end).for_each(|at| places[usize::try_from(at).unwrap()] = Some(disk + at - start));
             extents.push(Extent { range: start..end, disk });
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn moved_and_written_ranges_match_a_comparison_of_each_byte() {
-        let (mut extents, mut old) = (Extents::default(), vec![None; SIZE as usize]);
+        let (mut extents, mut old) = (Extents::default(), Vec::from_iter((0..SIZE).map(|_| None)));
         for seed in 0..500 {
             let (places, new) = file(seed);
             let (moved, start, mut hit) = (extents.replace(new), mix(&[seed]) % SIZE, Ranges::default());

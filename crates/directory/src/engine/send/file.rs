@@ -422,6 +422,10 @@ impl Files {
         };
         self.write_back(output, &header, &file, entry.inode)?;
         let known = if is_doubted { None } else { known };
+        if is_doubted && self.installed.get(key) == Some(&Some(Version::default())) {
+            // This is a rebuild or a repair, which relies on no earlier hints.
+            self.hints.forget(&stat);
+        }
         let holder = match &known {
             Some((_, known)) if known.is_complete && known.version.has_content_of(version) => Some(&known.key),
             Some(_) => None,

@@ -277,7 +277,7 @@ impl Stage {
         }
         let batch = self.take_batch(&users, &reused)?;
         change::install(&mut store, &shared.setup.state_dir, batch, hard_links, reached, approval)?;
-        self.stamp_held_hashes(&store, &users);
+        self.stamp_held_hashes(&mut store, &users);
         let needs_patches = store.may_repeat_redo();
         drop(store);
         if is_moment && !needs_patches && std::mem::take(&mut self.has_leftovers) {
@@ -289,7 +289,7 @@ impl Stage {
     }
 
     /// Notes that the hashes of the tracked contents now describe files of the trees.
-    fn stamp_held_hashes(&self, store: &Store, users: &BTreeMap<u64, Vec<Key>>) {
+    fn stamp_held_hashes(&self, store: &mut Store, users: &BTreeMap<u64, Vec<Key>>) {
         let cache = &mut lock(&self.held).cache;
         for id in users.keys() {
             if let Some((hashes, held)) = cache.take(*id) {
@@ -297,6 +297,8 @@ impl Stage {
                 cache.put(*id, hashes, Held { stamp, ..held });
             }
         }
+        store.record.tracked =
+            cache.iter().filter_map(|(_, _, held)| Some(store.index.present(&held.key)?.inode)).collect();
     }
 
     /// Empties the staging directories. A moment must just have been installed and saved, so that nothing in them is needed.
