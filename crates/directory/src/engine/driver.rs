@@ -17,8 +17,10 @@ use hastmon_sys::program::{now, sleep};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub(super) use self::report::summarize;
+use super::blocks::Cache;
 use super::compare::Comparer;
 use super::decide::{Record, intact_until};
+use super::hints::PREDECESSOR;
 use super::join::Pull;
 use super::log::Log;
 use super::recover::Mode;
@@ -253,7 +255,6 @@ impl Driver {
             let intact = intact_until(&store.index);
             (store.record.whole, self.leads_unchanged) =
                 (store.record.whole.min(intact), self.has_passed && intact == u64::MAX);
-            lock(&shared.held).hand_to(&shared.hints, &store);
         }
         if self.was_leading != was_leading {
             self.leads_intact = self.was_leading && self.has_passed && identity::emptied(&store).is_none();
@@ -305,6 +306,8 @@ impl Driver {
             (store.is_recording, store.stopped_at) = (true, None);
             let tracked = std::mem::take(&mut store.record.tracked);
             store.renew(&tracked);
+            lock(&self.shared.held).cache = Cache::for_tracked_files();
+            self.shared.hints.leave(PREDECESSOR);
         }
     }
 

@@ -42,19 +42,23 @@ impl HeldHashes {
         (entry.state == State::Clean && hashes.is_comparable_with(wanted)).then_some(hashes)
     }
 
-    /// Begins to track the files on a node that is about to start the service, and drops their hashes.
-    pub(super) fn hand_to(&mut self, hints: &Hints, store: &Store) {
+    /// Call this when the staged contents with these IDs have been installed. The standby tracks such files too, because
+    /// after a promotion, the service could write before a trace has started.
+    pub(super) fn note_installed(&mut self, ids: impl Iterator<Item = u64>, hints: &Hints, store: &mut Store) {
         let mut access = store.access();
-        for (_, hashes, held) in std::mem::replace(&mut self.cache, Cache::for_tracked_files()).iter() {
-            if let Ok(file) = access.locate(&held.key).and_then(|(dir, name)| dir.read(name))
-                && let Ok(stat) = Stat::of(&file)
-                && hints.track(&mut access, &held.key, &file, &stat)
-                // The file may have changed before it was tracked.
-                && Stat::of(&file).is_ok_and(|stat| held.stamp == Some(stat.stamp()))
+        for id in ids {
+            let Some((hashes, held)) = self.cache.take(id) else { continue };
+            let stamp = store.index.present(&held.key).filter(|it| it.version == held.version).map(|it| it.stamp);
+            if let Some(stamp) = stamp
+                && let Ok(file) = access.locate(&held.key).and_then(|(dir, name)| dir.read(name))
+                && Stat::of(&file).is_ok_and(|stat| hints.track(&mut access, &held.key, &file, &stat))
             {
-                hints.note_content(&stat, hashes.digest());
+                hints.note_content(&file, stamp, hashes.digest());
             }
+            self.cache.put(id, hashes, Held { stamp, ..held });
         }
+        let entries = self.cache.iter().filter_map(|(_, _, held)| store.index.present(&held.key));
+        store.record.tracked = entries.map(|entry| entry.inode).collect();
     }
 
     /// Continues the slow comparison. Returns an installed file that no longer has the content of its hashes.

@@ -43,8 +43,8 @@ const COLLECT_INTERVAL: Duration = Duration::from_millis(200);
 const ABSENCE_TIME: Duration = Duration::from_mins(10);
 /// A disk that has failed the proof is tried again after this time.
 const RETRY_TIME: Duration = Duration::from_mins(1);
-/// The reader that stands for the content at a promotion. The others have the numbers of their feeds.
-const PREDECESSOR: u64 = 0;
+/// The reader that stands for the content before a promotion. The others have the numbers of their feeds.
+pub(super) const PREDECESSOR: u64 = 0;
 
 type Device = (u32, u32);
 
@@ -213,12 +213,21 @@ impl Hints {
         std::thread::Builder::new().spawn(work).map(drop)
     }
 
-    /// Notes the digest that a tracked file has now, before the service starts. A node that has the same content then
-    /// gets hints from the first write on.
-    pub(super) fn note_content(&self, stat: &Stat, digest: u128) {
-        if let Some(file) = lock(&self.state).file(stat) {
-            let reader = Reader { digest: Some(digest), written: Ranges::default(), expires: now() + ABSENCE_TIME };
-            file.readers.insert(PREDECESSOR, reader);
+    pub(super) fn is_tracked(&self, stat: &Stat) -> bool {
+        lock(&self.state).file(stat).is_some()
+    }
+
+    /// Notes the digest of a standby's file, which was synced with this [`Stat::stamp`]. After a promotion, a node that
+    /// has the same content then gets hints from the service's first write on.
+    pub(super) fn note_content(&self, file: &File, stamp: u32, digest: u128) {
+        let mut state = lock(&self.state);
+        state.refresh(file, PREDECESSOR);
+        if let Ok(stat) = Stat::of(file)
+            && stat.stamp() == stamp
+            && let Some(tracked) = state.file(&stat)
+        {
+            let reader = Reader { digest: Some(digest), written: Ranges::default(), expires: Duration::MAX };
+            tracked.readers.insert(PREDECESSOR, reader);
         }
     }
 
@@ -245,8 +254,8 @@ impl Hints {
         lock(&self.state).refresh(file, reader).map_or_else(Ranges::all, |it| std::mem::take(&mut it.written))
     }
 
-    /// Call this when the standby's content has the new `digest`. The ranges `unread` remain hints. So does the `sent`
-    /// data that had no place on the disk: if the service punches it out before it gets one, that leaves no trace.
+    /// Call this when the standby's content has the new `digest`. The ranges `unread` remain hints. So do the `sent` ones
+    /// without a place of their own on the disk: a new hole or a reflink can drop such data from the cache without a trace.
     pub(super) fn finish(
         &self,
         file: &File,

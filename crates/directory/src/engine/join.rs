@@ -155,7 +155,6 @@ impl Pull {
         store.feeds.clear();
         store.save().map_err(|error| error.to_string())?;
         drop(store);
-        shared.hints.stop();
         self.needs_comparison = false;
         let peer = Arc::clone(&self.peer);
         self.follower = Some(Follower::new(shared, peer, connection, joining.approval));

@@ -108,6 +108,23 @@ fn file_on_xfs_costs_what_has_changed() {
 }
 
 #[test]
+fn writes_that_a_reflink_drops_from_the_cache_do_not_stay_on_the_standby() {
+    if !is_isolated() {
+        return;
+    }
+    mount(PLAIN, "mkfs.xfs");
+    let (mut pair, mut writer) = start("buffered", 8 << 20);
+    sh("cp --reflink a/store a/golden.local");
+    for _ in 0..5 {
+        sh("timeout 1 sh -c 'while :; do yes | dd of=a/store bs=4k count=2000 conv=notrunc; cp --reflink a/golden.local a/store; done' || true
+            cp --reflink a/golden.local a/store");
+        pair.converge();
+    }
+    writer.step(&mut pair);
+    pair.says(B, HINTED);
+}
+
+#[test]
 fn file_on_a_partition_costs_what_has_changed() {
     if !is_isolated() {
         return;
@@ -181,11 +198,13 @@ fn wrong_start_of_a_partition_fails_the_proof() {
     }
 }
 
-/// Runs a script in the directory of the primary's instance of tracing.
+/// Runs a script in the directory of each copy's instance of tracing.
 fn in_instance(script: &str) {
     sh(&format!(
         "mkdir -p /run/trace; mountpoint -q /run/trace || mount -t tracefs none /run/trace
-         cd /run/trace/instances/$(ls -l /proc/{}/fd | sed -n 's|.*/instances/\\(.*\\)/trace_pipe|\\1|p'); {script}",
+         for name in $(ls -l /proc/{}/fd | sed -n 's|.*/instances/\\(.*\\)/trace_pipe|\\1|p'); do
+             cd /run/trace/instances/$name; {script}
+         done",
         std::process::id()
     ));
 }

@@ -81,7 +81,8 @@ pub(super) fn extents_of(file: &File) -> Result<Vec<Extent>, Refusal> {
         let range = extent.fe_logical.max(end)..extent.fe_logical.saturating_add(extent.fe_length);
         if !range.is_empty() && !extent.fe_flags.intersects(Flags::UNKNOWN | Flags::UNWRITTEN) {
             end = range.end;
-            all.push(Extent { disk: extent.fe_physical.saturating_add(range.start - extent.fe_logical), range });
+            let disk = extent.fe_physical.saturating_add(range.start - extent.fe_logical);
+            all.push(Extent { range, disk, is_shared: extent.fe_flags.contains(Flags::SHARED) });
         }
     }
     Ok(all)

@@ -406,7 +406,7 @@ impl Files {
         let known = self.take_known(id_of(key, &stat));
         let is_rewritten = known.is_some() || self.former_inodes.contains(&(entry.inode, key.clone()));
         let is_tracked = stat.size() >= MIN_TRACKED_BYTES
-            && (has_pages || is_rewritten || self.written.contains_key(&entry.inode))
+            && (has_pages || is_rewritten || self.written.contains_key(&entry.inode) || self.hints.is_tracked(&stat))
             && self.hints.track(access, key, &file, &stat);
         let header = Header {
             key: key.clone(),

@@ -29,7 +29,7 @@ pub(super) struct Transfer<'a, 'b> {
     /// before it gets there.
     pub(super) first: u64,
     changes: Changes,
-    /// The ranges whose data was sent, if the file is tracked.
+    /// The ranges that were sent, if the file is tracked.
     sent: Ranges,
 }
 
@@ -101,7 +101,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             self.chunk.send(&places, &mut self.output.buffer)?;
             self.changes.add(run);
             if self.header.is_tracked {
-                self.sent.extend(places);
+                self.sent.add(run.clone());
             }
         }
         Ok(!runs.is_empty())

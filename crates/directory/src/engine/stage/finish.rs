@@ -13,7 +13,6 @@ use crate::engine::change::{self, Batch, Change, HardLinks, Reached, Reuse};
 use crate::engine::content::FEW_FILES;
 use crate::engine::decide::may_be_unique;
 use crate::engine::dir::{Dir, Stat};
-use crate::engine::held::Held;
 use crate::engine::index::Version;
 use crate::engine::key::Key;
 use crate::engine::lock;
@@ -277,7 +276,7 @@ impl Stage {
         }
         let batch = self.take_batch(&users, &reused)?;
         change::install(&mut store, &shared.setup.state_dir, batch, hard_links, reached, approval)?;
-        self.stamp_held_hashes(&mut store, &users);
+        lock(&self.held).note_installed(users.keys().copied(), &shared.hints, &mut store);
         let needs_patches = store.may_repeat_redo();
         drop(store);
         if is_moment && !needs_patches && std::mem::take(&mut self.has_leftovers) {
@@ -286,19 +285,6 @@ impl Stage {
             Self::clear_leftovers(shared);
         }
         Ok(true)
-    }
-
-    /// Notes that the hashes of the tracked contents now describe files of the trees.
-    fn stamp_held_hashes(&self, store: &mut Store, users: &BTreeMap<u64, Vec<Key>>) {
-        let cache = &mut lock(&self.held).cache;
-        for id in users.keys() {
-            if let Some((hashes, held)) = cache.take(*id) {
-                let stamp = store.index.present(&held.key).filter(|it| it.version == held.version).map(|it| it.stamp);
-                cache.put(*id, hashes, Held { stamp, ..held });
-            }
-        }
-        store.record.tracked =
-            cache.iter().filter_map(|(_, _, held)| Some(store.index.present(&held.key)?.inode)).collect();
     }
 
     /// Empties the staging directories. A moment must just have been installed and saved, so that nothing in them is needed.
