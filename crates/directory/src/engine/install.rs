@@ -331,7 +331,10 @@ impl<'a> Installer<'a> {
         let is_installed = |seen: &Entry| inode.is_none_or(|inode| short_mix(&[inode]) == seen.inode);
         let seen = observe(&mut self.access, key, None)?.filter(is_installed);
         let seen = seen.ok_or_else(|| changed_meanwhile(&mut self.access, key))?;
-        self.store.set(key, Some(Entry { version: label.version, offset: label.offset, state: State::Clean, ..seen }));
+        // The file's other names may come in a later piece, and must find this one even after an interruption.
+        let is_linked = seen.is_linked || (label.is_linked && !self.store.record.partial.is_empty());
+        let (version, offset, state) = (label.version, label.offset, State::Clean);
+        self.store.set(key, Some(Entry { version, offset, state, is_linked, ..seen }));
         self.store.local.keys.remove(key);
         Ok(())
     }

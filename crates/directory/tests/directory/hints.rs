@@ -109,19 +109,25 @@ fn file_on_xfs_costs_what_has_changed() {
 
 #[test]
 fn writes_that_a_reflink_drops_from_the_cache_do_not_stay_on_the_standby() {
+    const RESETS: &str = r#"import os, random, subprocess, time
+for _ in range(50):
+    file = os.open("a/store", os.O_RDWR)
+    for _ in range(20):
+        os.pwrite(file, os.urandom(4096), random.randrange(4096) * 4096)
+        time.sleep(0.001)
+    os.close(file)
+    subprocess.run(["cp", "--reflink", "a/golden.local", "a/store"], check=True)"#;
     if !is_isolated() {
         return;
     }
     mount(PLAIN, "mkfs.xfs");
-    let (mut pair, mut writer) = start("buffered", 8 << 20);
+    let (mut pair, mut writer) = start("buffered", 16 << 20);
     sh("cp --reflink a/store a/golden.local");
     for _ in 0..5 {
-        sh("timeout 1 sh -c 'while :; do yes | dd of=a/store bs=4k count=2000 conv=notrunc; cp --reflink a/golden.local a/store; done' || true
-            cp --reflink a/golden.local a/store");
-        pair.converge();
+        sh(&format!("python3 -c '{RESETS}'"));
+        writer.step(&mut pair);
+        sh("cmp a/store b/store; cp --reflink a/golden.local a/store");
     }
-    writer.step(&mut pair);
-    pair.says(B, HINTED);
 }
 
 #[test]

@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-SIZE, SECONDS = 256 << 10, 4
+SIZE, SECONDS = 256 << 10, 8
 IO_SETUP, IO_SUBMIT, IO_GETEVENTS = (206, 209, 208) if platform.machine() == "x86_64" else (0, 2, 4)
 IOCB_CMD_PWRITE = 1
 

@@ -3,10 +3,28 @@
 use std::mem::MaybeUninit;
 use std::process::Command;
 
+use hastmon_replica::{CopyState, Rebuild};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
+use crate::exists;
 use crate::moments::written;
 use crate::pair::{A, B, Pair, is_isolated, sh};
+
+#[test]
+fn interrupted_first_copy_keeps_hard_links_together() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/1 a/2 a/3; cd a; echo text >1/first; ln 1/first 3/second; cd 2; seq 16000 | xargs touch");
+    let mut pair = Pair::new();
+    pair.promote(A);
+    pair.follow(B, Rebuild::IfNeeded);
+    pair.wait(|_| exists("b/1/first"));
+    pair.copies[B] = None;
+    pair.boot(B);
+    pair.reach(B, CopyState::Streaming);
+    assert_eq!(sh("stat -c %h b/1/first"), "2");
+}
 
 #[test]
 fn content_is_not_sent_again_whatever_has_changed_in_its_metadata() {
