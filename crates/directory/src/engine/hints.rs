@@ -35,6 +35,8 @@ use super::side::{INCOMING, Side};
 
 /// A smaller file is read in about the time that its sync would take.
 pub(super) const MIN_TRACKED_BYTES: u64 = 8 << 20;
+/// The same for a file with direct I/O, which needs no sync, and is read twice for each moment.
+pub(super) const MIN_TRACKED_DIRECT_BYTES: u64 = 2 << 20;
 /// With more files on one disk, the one that was read longest ago makes way.
 const MAX_FILES: usize = 4096;
 /// The kernel's buffer holds some 25,000 writes for each processor, and is emptied this often.

@@ -19,7 +19,7 @@ use crate::engine::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
 use crate::engine::content::FEW_FILES;
 use crate::engine::dir::Stat;
 use crate::engine::held::{Held, HeldHashes};
-use crate::engine::hints::{Hints, MIN_TRACKED_BYTES, Ranges};
+use crate::engine::hints::{Hints, MIN_TRACKED_BYTES, MIN_TRACKED_DIRECT_BYTES, Ranges};
 use crate::engine::index::{Entry, Index, Kind, State, Version, short_mix};
 use crate::engine::key::Key;
 use crate::engine::meta::{Meta, Owners};
@@ -404,9 +404,7 @@ impl Files {
         let has_pages = access.roots.of(key)?.tree.options.allows_databases && servers::has_pages(name);
         let entry = if has_pages { Entry { kind: Kind::Database, ..entry } } else { entry };
         let known = self.take_known(id_of(key, &stat));
-        let is_rewritten = known.is_some() || self.former_inodes.contains(&(entry.inode, key.clone()));
-        let is_tracked = stat.size() >= MIN_TRACKED_BYTES
-            && (has_pages || is_rewritten || self.written.contains_key(&entry.inode) || self.hints.is_tracked(&stat))
+        let is_tracked = self.is_worth_tracking(key, &stat, has_pages || known.is_some())
             && self.hints.track(access, key, &file, &stat);
         let header = Header {
             key: key.clone(),
@@ -448,6 +446,17 @@ impl Files {
         let mut is_gone = || is_gone(access, key, &file, stat.size(), round, is_new);
         self.send_content(output, header, entry, &file, known, &mut is_gone)?;
         Ok(Stat::of(&file)?.stamp() == entry.stamp)
+    }
+
+    /// Whether a file is large, and likely to change in place. The caller may know that already.
+    fn is_worth_tracking(&self, key: &Key, stat: &Stat, is_rewritten: bool) -> bool {
+        let inode = short_mix(&[stat.inode()]);
+        match self.written.get(&inode) {
+            Some(WriteMode::Direct) => stat.size() >= MIN_TRACKED_DIRECT_BYTES,
+            _ if stat.size() < MIN_TRACKED_BYTES => false,
+            Some(_) => true,
+            None => is_rewritten || self.former_inodes.contains(&(inode, key.clone())) || self.hints.is_tracked(stat),
+        }
     }
 
     fn with_names(&mut self, access: &Access, key: &Key, mut meta: Meta) -> io::Result<Meta> {
