@@ -92,6 +92,9 @@ impl Cluster {
         if let Some(kind) = settings.database_disk {
             site.nodes().for_each(|node| node.add_database_disk(kind));
         }
+        if settings.data_megabytes > 0 {
+            site.nodes().for_each(|node| node.enlarge_data_disk(settings.data_megabytes));
+        }
         for member in site.members() {
             boot(member, settings);
             install_programs(member, &programs::directory());

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use crate::time::{WAIT_TIMEOUT, remember, wait_some};
+use crate::time::{remember, timeout, wait_some};
 
 /// The exit code and output of a command.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub fn run(command: &mut Command) -> Output {
     });
     let stdout = read_all(child.stdout.take().unwrap());
     let stderr = read_all(child.stderr.take().unwrap());
-    let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(WAIT_TIMEOUT), stderr.recv_timeout(WAIT_TIMEOUT)) else {
+    let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(timeout()), stderr.recv_timeout(timeout())) else {
         let _ = child.kill();
         panic!("{command:?} has not ended, or something that it has left behind holds its output open");
     };

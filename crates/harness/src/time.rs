@@ -19,6 +19,17 @@ const PAUSE_PER_CHECK: u32 = 10;
 
 thread_local! {
     static LAST_SEEN: Cell<String> = const { Cell::new(String::new()) };
+    static EXTRA_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Gives the waits and commands of the current test more time, because it has much data.
+pub fn extend_timeout(extra: Duration) {
+    EXTRA_TIME.set(extra);
+}
+
+/// [`WAIT_TIMEOUT`], plus the time from [`extend_timeout`].
+pub fn timeout() -> Duration {
+    WAIT_TIMEOUT + EXTRA_TIME.get()
 }
 
 /// Keeps the output of a command, which is shown if the current wait times out.
@@ -49,10 +60,10 @@ fn pause_after_check(began_ns: u64) {
     pause((Duration::from_nanos(now_ns() - began_ns) * PAUSE_PER_CHECK).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
 }
 
-/// Waits until `found` returns a value. Panics with `what` after `WAIT_TIMEOUT`.
+/// Waits until `found` returns a value. Panics with `what` after [`timeout`].
 #[track_caller]
 pub fn wait_some<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
-    wait_some_within(WAIT_TIMEOUT, what, found)
+    wait_some_within(timeout(), what, found)
 }
 
 /// Like `wait_some`, with a custom timeout.
@@ -72,7 +83,7 @@ pub fn wait_some_within<T>(span: Duration, what: &str, mut found: impl FnMut() -
     }
 }
 
-/// Waits until the condition holds. Panics with `what` after `WAIT_TIMEOUT`.
+/// Waits until the condition holds. Panics with `what` after [`timeout`].
 #[track_caller]
 pub fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     wait_some(what, || condition().then_some(()));

@@ -21,7 +21,7 @@ use crate::cluster::sickness::FullPool;
 use crate::command::{Output, exit_code, run};
 use crate::hosts::{self, Hosts};
 use crate::process;
-use crate::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
+use crate::time::{WAIT_TIMEOUT, pause, timeout, wait_for, wait_some};
 use crate::waiting::{Repeater, now, within};
 
 /// The directory of hastmon's programs. Each host has a copy, so that memory pressure can take their code away.
@@ -32,6 +32,10 @@ pub const CONFIG_DIRECTORY: &str = "/var/lib/config";
 const DISKS: [(&str, u32, &str); 2] = [("data", 1500, "/var/lib"), ("config", 16, CONFIG_DIRECTORY)];
 /// The images are in memory, so a barrier would only cost time, and discarded blocks give memory back.
 const MOUNT_OPTIONS: &str = "loop,nobarrier,discard,noinit_itable,X-mount.mkdir";
+/// With more data than this, the image of /var/lib is not in memory, and cannot be saved or made to lose writes.
+pub const MAX_MEGABYTES_IN_MEMORY: u32 = 200;
+/// An enlarged disk has room for this many copies of the data, such as those that are set aside.
+const COPIES_OF_DATA: u32 = 8;
 /// The home of the user postgres, which contains the data directory.
 pub const DATABASE_HOME: &str = "/var/lib/postgresql";
 /// How much longer a program start takes on a slow host.
@@ -100,6 +104,8 @@ pub struct Machine {
     /// The paths of the disk images begin with this.
     images: String,
     disks: [Disk; DISKS.len()],
+    /// Replaces the first of `disks`.
+    enlarged_disk: OnceLock<Disk>,
     database_disk: OnceLock<Disk>,
     /// The process ID of init, or 0 while the host is off.
     init: AtomicI32,
@@ -130,8 +136,26 @@ impl Machine {
         let disks =
             DISKS.map(|(disk, megabytes, at)| Disk::create(format!("{images}-{disk}"), megabytes, MOUNT_OPTIONS, at));
         let groups = Groups::create(directory.file_name().unwrap().to_str().unwrap(), name);
-        let (hosts, database_disk, init) = (Arc::clone(hosts), OnceLock::new(), AtomicI32::new(0));
-        Self { name, groups, hosts, logs, pool, images, disks, database_disk, init, state: Mutex::default() }
+        let (hosts, init, state) = (Arc::clone(hosts), AtomicI32::new(0), Mutex::default());
+        let (enlarged_disk, database_disk) = (OnceLock::new(), OnceLock::new());
+        Self { name, groups, hosts, logs, pool, images, disks, enlarged_disk, database_disk, init, state }
+    }
+
+    /// Makes room in /var/lib for data of this size. Call this before the first boot.
+    ///
+    /// Data that is too large for the memory gets XFS, where a copy of a file shares its blocks and so takes no time.
+    pub fn enlarge_data_disk(&self, data_megabytes: u32) {
+        let ((disk, megabytes, at), usual) = (DISKS[0], &self.disks[0].image);
+        let megabytes = megabytes + COPIES_OF_DATA * data_megabytes;
+        fs::remove_file(usual).unwrap();
+        self.enlarged_disk.get_or_init(|| {
+            if data_megabytes <= MAX_MEGABYTES_IN_MEMORY {
+                return Disk::create(usual.clone(), megabytes, MOUNT_OPTIONS, at);
+            }
+            let image = format!("{}-{disk}", self.logs.display());
+            shell(&format!("truncate -s {megabytes}M '{image}'; mkfs.xfs -q '{image}'"));
+            Disk { image, options: "loop,discard", at }
+        });
     }
 
     /// Call this before the first boot. `save_image` does not copy this disk.
@@ -145,7 +169,8 @@ impl Machine {
     }
 
     fn disks(&self) -> impl Iterator<Item = &Disk> {
-        self.disks.iter().chain(self.database_disk.get())
+        let [data, config] = &self.disks;
+        [self.enlarged_disk.get().unwrap_or(data), config].into_iter().chain(self.database_disk.get())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -464,7 +489,7 @@ impl Machine {
 
     /// Like `run`, but keeps the two outputs apart, and panics if the command does not end.
     pub fn output(&self, words: &[&str]) -> Output {
-        self.output_within(words, WAIT_TIMEOUT)
+        self.output_within(words, timeout())
     }
 
     pub fn output_within(&self, words: &[&str], limit: Duration) -> Output {
@@ -479,7 +504,7 @@ impl Machine {
     #[track_caller]
     pub fn shell(&self, script: &str) -> String {
         let job = self.begin(&["sh", "-ec", script]);
-        let (code, output) = (job.wait(WAIT_TIMEOUT), job.output());
+        let (code, output) = (job.wait(timeout()), job.output());
         assert_eq!(code, Some(0), "{script} on {}: {output}", self.name);
         output
     }

@@ -38,6 +38,8 @@ pub struct Settings {
     /// The clients of db reach each server at its own address, and write more often.
     pub has_direct_clients: bool,
     pub database_disk: Option<DatabaseDisk>,
+    /// The size of a service's data, for which the nodes get further room in /var/lib.
+    pub data_megabytes: u32,
     pub has_groups: bool,
     pub has_alerts: bool,
     /// The container of stack also runs PostgreSQL.
@@ -71,6 +73,7 @@ impl Settings {
             has_alerts: false,
             has_direct_clients: false,
             database_disk: None,
+            data_megabytes: 0,
             line: String::new(),
             mariadb_options: String::new(),
             is_chaos: false,
@@ -100,6 +103,7 @@ impl Settings {
             has_alerts: false,
             has_direct_clients: false,
             database_disk: None,
+            data_megabytes: 0,
             has_database_in_stack: true,
             has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),

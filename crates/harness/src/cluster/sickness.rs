@@ -14,7 +14,7 @@ use crate::cluster::machine::shell;
 use crate::waiting::Repeater;
 
 /// More than a host's disk has. Blocks that are only reserved take no memory.
-const FILLER_BYTES: u64 = 2 << 30;
+const FILLER_BYTES: u64 = 1 << 40;
 const REFILL_INTERVAL: Duration = Duration::from_millis(25);
 /// More than a disk has in free blocks that still have their place in its pool.
 const PROBE_BYTES: u64 = 64 << 20;

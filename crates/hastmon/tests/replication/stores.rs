@@ -11,7 +11,7 @@ use hastmon_harness::cluster::Cluster;
 use hastmon_harness::cluster::machine::{DatabaseDisk, Machine};
 use hastmon_harness::cluster::redis::resource::{self, order, other, wait_in_sync};
 use hastmon_harness::cluster::settings::Settings;
-use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some};
+use hastmon_harness::time::{timeout, wait_for, wait_some};
 
 use crate::PAIR;
 
@@ -37,18 +37,26 @@ pub(crate) struct Verdict(Value);
 impl Stores {
     /// Creates the data on a. Starts no daemon.
     pub(crate) fn create(names: &'static [&'static str]) -> Option<Self> {
-        Self::create_with(names, "/usr/bin/python3", include_str!("stores.py"), "")
+        Self::create_with(names, "/usr/bin/python3", include_str!("stores.py"), "", 0)
     }
 
-    /// The same for another script, which these words run, and with `options` for the first directory.
-    fn create_with(names: &'static [&'static str], python: &str, script: &str, options: &str) -> Option<Self> {
-        let cluster = Cluster::create(&Settings { database_disk: Some(DatabaseDisk::Small), ..resource::hosts(PAIR) })?;
+    /// The same for another script, which these words run, with `options` for the first directory, and with
+    /// further room for its data.
+    fn create_with(
+        names: &'static [&'static str],
+        python: &str,
+        script: &str,
+        options: &str,
+        data_megabytes: u32,
+    ) -> Option<Self> {
+        let database_disk = Some(DatabaseDisk::Small);
+        let cluster = Cluster::create(&Settings { database_disk, data_megabytes, ..resource::hosts(PAIR) })?;
         for node in cluster.site.nodes() {
             node.save(SCRIPT, script);
             node.shell(&format!("mkdir {FIRST} {SECOND}"));
         }
         let command = |verb| format!("{python} {SCRIPT} {verb} {}", names.join(" "));
-        let created = cluster.site.machine("a").run(&["sh", "-c", &command("create")], WAIT_TIMEOUT * 3);
+        let created = cluster.site.machine("a").run(&["sh", "-c", &command("create")], timeout() * 3);
         assert_eq!(created.0, Some(0), "{}", created.1);
         cluster.site.nodes().for_each(Machine::sync);
         let service = command("serve");

@@ -1,7 +1,10 @@
-//! Database servers judge `databases=allow`. databases.py runs each under load, with frequent checkpoints.
+//! Database servers judge `databases=allow`. Together with a disk image, they also judge the reading of only the
+//! written blocks. databases.py runs each under load, with frequent checkpoints.
 //!
 //! `HASTMON_TEST_DATABASES` is a directory with the conda environments `mysql` and `mongodb`, which the extended step
 //! `databases` installs. `HASTMON_DATABASE_SAMPLES` sets the number of samples, and `HASTMON_TEST_SEED` the faults.
+//! `HASTMON_DATABASE_MB` sets the size of the data in the extended tests. Above [`MAX_MEGABYTES_IN_MEMORY`], they need
+//! four times that room in the temporary directory, and leave out the sick disks and the query of lost commits.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,13 +12,13 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::machine::{MAX_MEGABYTES_IN_MEMORY, Machine, shell};
 use hastmon_harness::cluster::redis::resource::{NAME, helper, order, start, start_all};
 use hastmon_harness::cluster::settings::variable;
 use hastmon_harness::cluster::sickness::{SickDisk, Sickness};
 use hastmon_harness::process;
 use hastmon_harness::random::Random;
-use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
+use hastmon_harness::time::{extend_timeout, pause, timeout, wait_for, wait_some};
 
 use super::slow::{KINDS, is_installing};
 use super::{FIRST, SCRIPT, SECOND, Stores, Verdict};
@@ -26,35 +29,48 @@ const SAMPLES_OF_A_ROUND: usize = 6;
 const OPTIONS: &str = "databases=allow max_lag=30s";
 /// The server takes some dozen steps in this time, and makes a checkpoint.
 const SICK_TIME: Duration = Duration::from_secs(4);
+/// The default size in the extended tests. Only the written blocks of a file are read from 8 MB on.
+const MEGABYTES: u32 = 60;
+/// Each wait gets this much more time, in which the data can be copied and checked at 20 MB/s.
+const TIME_PER_MEGABYTE: Duration = Duration::from_millis(50);
+/// The only store that is no database.
+const IMAGE: &str = "qcow2";
 
 struct Server {
     stores: Stores,
     name: &'static str,
     /// The words that run the script.
     script: String,
+    /// The size of the large table or the image; 0 if there is none.
+    megabytes: u32,
 }
 
 impl Server {
     fn create(names: &'static [&'static str]) -> Option<Self> {
-        let name = names[0];
+        Self::create_sized(names, 0)
+    }
+
+    fn create_sized(names: &'static [&'static str], megabytes: u32) -> Option<Self> {
+        extend_timeout(TIME_PER_MEGABYTE * megabytes);
+        let (name, env) = (names[0], format!("/usr/bin/env MEGABYTES={megabytes}"));
         let python = if matches!(name, "mysql" | "mongodb") {
             let top: PathBuf = variable("HASTMON_TEST_DATABASES").expect("run: tests/run --long databases");
             let (programs, python) = (top.join(name).join("bin"), top.join("mongodb/bin/python3"));
-            format!("/usr/bin/env PATH={}:/usr/sbin:/usr/bin {}", programs.display(), python.display())
+            format!("{env} PATH={}:/usr/sbin:/usr/bin {}", programs.display(), python.display())
         } else {
             let programs = hastmon_harness::cluster::machine::postgresql_bin();
-            format!("/usr/bin/env PATH={}:/usr/sbin:/usr/bin python3", programs.display())
+            format!("{env} PATH={}:/usr/sbin:/usr/bin python3", programs.display())
         };
-        let stores = Stores::create_with(names, &python, include_str!("databases.py"), OPTIONS)?;
+        let stores = Stores::create_with(names, &python, include_str!("databases.py"), OPTIONS, megabytes)?;
         start_all(&stores.cluster);
-        Some(Self { stores, name, script: format!("{python} {SCRIPT}") })
+        Some(Self { stores, name, script: format!("{python} {SCRIPT}"), megabytes })
     }
 
     /// Runs the script on a host, and returns its output.
     #[track_caller]
     fn run(&self, node: &Machine, verb: &str, more: &[&str]) -> String {
         let words: Vec<&str> = self.script.split(' ').chain([verb, self.name]).chain(more.iter().copied()).collect();
-        let output = node.output_within(&words, WAIT_TIMEOUT * 3);
+        let output = node.output_within(&words, timeout() * 3);
         assert_eq!(output.code, 0, "{output:?}");
         output.stdout
     }
@@ -68,7 +84,7 @@ impl Server {
             let is_between = !is_installing(standby);
             if is_between {
                 standby.shell(&format!(
-                    "rm -rf /var/lib/sample; mkdir /var/lib/sample; cd /var/lib/sample
+                    "mkdir /var/lib/sample; cd /var/lib/sample
                      cp -a {FIRST}/db sample; cp {SECOND}/{}.tally tally",
                     self.name
                 ));
@@ -78,7 +94,40 @@ impl Server {
         });
         let verdict = Verdict(serde_json::from_str(&self.run(standby, "sample", &[])).unwrap());
         self.stores.assert_one_moment(&verdict, &arrived);
+        standby.shell("rm -r /var/lib/sample");
+        if self.megabytes > 0 {
+            self.await_hints(standby);
+        }
         verdict
+    }
+
+    /// Waits until the standby's line says that only the written blocks are read. Other news can hide that for a while.
+    #[track_caller]
+    fn await_hints(&self, standby: &Machine) {
+        wait_for("only the written blocks are read", || {
+            let status = self.stores.cluster.ctl(standby.name, &["status"]).stdout;
+            assert!(!status.contains("is read whole") && !status.contains("once failed to report"), "{status}");
+            status.contains("only the written blocks are read")
+        });
+    }
+
+    /// Stops the service, and compares the files of both hosts byte by byte. MongoDB's spilldb is temporary, and is not
+    /// copied.
+    #[track_caller]
+    fn assert_equal_copies(&self) {
+        let (primary, standby) = self.stores.roles();
+        self.stores.await_steps(primary, standby);
+        self.await_hints(standby);
+        order(&self.stores.cluster, primary.name, &["stop"]);
+        wait_for("the standby has installed all changes", || !is_installing(standby));
+        for directory in [FIRST, SECOND] {
+            let [ours, theirs] = [primary, standby].map(|node| node.path(directory));
+            shell(&format!("diff -rq --no-dereference -x spilldb {} {} >&2", ours.display(), theirs.display()));
+        }
+    }
+
+    fn delete_set_aside(node: &Machine) {
+        node.shell(&format!("rm -rf /var/lib/hastmon/files-{NAME}/trees/*/set-aside*/*"));
     }
 
     /// The data directories that a host has set aside.
@@ -109,9 +158,7 @@ impl Server {
         let (old, new) = stores.roles();
         let arrived = stores.await_steps(old, new);
         // The standby has set aside all that it had of its own once it has installed a moment.
-        for node in [old, new] {
-            node.shell(&format!("rm -rf /var/lib/hastmon/files-{NAME}/trees/*/set-aside*/*"));
-        }
+        [old, new].into_iter().for_each(Self::delete_set_aside);
         let view = cluster.ctl(new.name, &["cluster"]).stdout;
         assert!(view.contains(" (files "), "{view}");
         let (committed, verdict) = self.lose_commits(old, new);
@@ -168,14 +215,20 @@ impl Server {
     fn judge(&self) {
         let (stores, seed) = (&self.stores, variable("HASTMON_TEST_SEED").unwrap_or(1));
         let (mut random, samples) = (Random::new(seed), variable("HASTMON_DATABASE_SAMPLES").unwrap_or(54_usize));
-        for round in 0..samples.div_ceil(SAMPLES_OF_A_ROUND) {
+        let is_in_memory = self.megabytes <= MAX_MEGABYTES_IN_MEMORY;
+        // The last kind cuts the power of both hosts in turn. It comes first, so that even the shortest run has both.
+        let kinds = KINDS.into_iter().rev().cycle();
+        for (round, (kind, fault)) in kinds.take(samples.div_ceil(SAMPLES_OF_A_ROUND)).enumerate() {
             let (primary, standby) = stores.roles();
             stores.await_steps(primary, standby);
+            if !is_in_memory {
+                Self::delete_set_aside(standby);
+            }
             let slow_writes = (round % 4 < 2).then(|| SlowWrites::begin(primary));
-            for _ in 0..SAMPLES_OF_A_ROUND {
+            for _ in 0..SAMPLES_OF_A_ROUND.min(samples - round * SAMPLES_OF_A_ROUND) {
                 println!("sample on {}: {}", standby.name, self.sample(primary, standby).0);
             }
-            let (arrived, (kind, fault)) = (stores.await_steps(primary, standby), KINDS[round % KINDS.len()]);
+            let arrived = stores.await_steps(primary, standby);
             stores.await_steps(primary, standby);
             pause(random.ms(0, 2000));
             let verdict = stores.verdict_after(standby, || fault(stores, primary, standby, &mut random));
@@ -185,10 +238,18 @@ impl Server {
             start(&stores.cluster, primary.name);
             assert!(Self::set_aside(standby) <= 4);
         }
-        [false, true].into_iter().for_each(|loses_writes| self.survive_sick_disks(loses_writes));
-        self.query_lost_commits();
+        if is_in_memory {
+            [false, true].into_iter().for_each(|loses_writes| self.survive_sick_disks(loses_writes));
+        }
+        if is_in_memory && self.name != IMAGE {
+            self.query_lost_commits();
+        }
+        let (primary, standby) = stores.roles();
+        stores.await_steps(primary, standby);
+        self.await_hints(standby);
         stores.switch_over();
         stores.assert_no_writer_has_failed();
+        self.assert_equal_copies();
     }
 }
 
@@ -210,8 +271,8 @@ impl SlowWrites {
         let slow = Self(group.into());
         fs::create_dir(&slow.0).unwrap();
         fs::write(slow.0.join(file), text).unwrap();
-        let servers =
-            node.titled(|title| ["mysqld ", "mongod ", "postgres"].iter().any(|name| title.starts_with(name)));
+        let servers = node
+            .titled(|title| ["mysqld ", "mongod ", "postgres", "qemu-io "].iter().any(|name| title.starts_with(name)));
         assert!(!servers.is_empty(), "{} has no server", node.name);
         // A backend can end meanwhile.
         servers.iter().for_each(|(_, pid)| _ = fs::write(slow.0.join("cgroup.procs"), pid.to_string()));
@@ -323,10 +384,12 @@ mod slow {
 }
 
 mod extended {
-    use super::Server;
+    use super::{IMAGE, MEGABYTES, Server, variable};
 
     fn judge(names: &'static [&'static str]) {
-        Server::create(names).iter().for_each(Server::judge);
+        Server::create_sized(names, variable("HASTMON_DATABASE_MB").unwrap_or(MEGABYTES))
+            .iter()
+            .for_each(Server::judge);
     }
 
     #[test]
@@ -351,5 +414,11 @@ mod extended {
     #[ignore = "takes minutes, and needs conda-forge"]
     fn mongodb_accepts_every_copy() {
         judge(&["mongodb"]);
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs qemu-utils"]
+    fn qemu_accepts_every_copy() {
+        judge(&[IMAGE]);
     }
 }
