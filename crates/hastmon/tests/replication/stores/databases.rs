@@ -62,6 +62,8 @@ impl Server {
             format!("{env} PATH={}:/usr/sbin:/usr/bin python3", programs.display())
         };
         let stores = Stores::create_with(names, &python, include_str!("databases.py"), OPTIONS, megabytes)?;
+        let used = stores.cluster.site.machine("a").shell(&format!("du -sm {FIRST} | cut -f 1"));
+        assert!(used.trim().parse::<u32>().unwrap() >= megabytes, "the server has stored its data in only {used} MB");
         start_all(&stores.cluster);
         Some(Self { stores, name, script: format!("{python} {SCRIPT}"), megabytes })
     }
