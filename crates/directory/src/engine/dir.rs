@@ -166,7 +166,8 @@ impl Dir {
     }
 
     pub(super) fn create(&self, name: &[u8]) -> io::Result<File> {
-        self.open(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
+        let how = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        Ok(fs::openat(self, name, how, Mode::RUSR | Mode::WUSR)?.into())
     }
 
     pub(super) fn unlink(&self, name: &[u8]) -> io::Result<()> {

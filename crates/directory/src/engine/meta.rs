@@ -240,7 +240,14 @@ impl Meta {
     /// Gives a file exactly these attributes. The owner comes first, because changing it clears capabilities and the
     /// set-user-ID bit.
     pub(super) fn apply(&self, file: &File) -> io::Result<()> {
-        fchown(file, Some(self.owner.0), Some(self.owner.1))?;
+        self.apply_to(file, &Stat::of(file)?)
+    }
+
+    /// The same for a caller that has just read the file's status.
+    pub(super) fn apply_to(&self, file: &File, stat: &Stat) -> io::Result<()> {
+        if Self::basic(stat).owner != self.owner {
+            fchown(file, Some(self.owner.0), Some(self.owner.1))?;
+        }
         for name in attribute_names(Holder::Open(file))? {
             if name != LABEL && self.attributes.iter().all(|(wanted, _)| wanted.0 != name) {
                 fs::fremovexattr(file, &*name)?;

@@ -7,6 +7,7 @@
 mod file;
 mod output;
 mod pace;
+mod prefetch;
 mod relations;
 mod tablespaces;
 mod transfer;
@@ -188,7 +189,13 @@ impl Sender {
 
     /// Sends the next queued names, each as it is now, without looking for a moment.
     fn piece(&mut self, shared: &Shared, output: &mut Output<'_>) -> io::Result<End> {
-        let mut access = shared.store().access();
+        let is_file = |(_, entry): &&(Key, Option<Entry>)| entry.is_some_and(|entry| entry.kind == Kind::File);
+        let files: Vec<Key> = self.queue.iter().take(PIECE_NAMES).filter(is_file).map(|(key, _)| key.clone()).collect();
+        let [own, other] = [(); 2].map(|()| shared.store().access());
+        prefetch::during(other, &files, || self.send_piece(own, output))
+    }
+
+    fn send_piece(&mut self, mut access: Access, output: &mut Output<'_>) -> io::Result<End> {
         self.begin_round(file::Round::Piece);
         for _ in 0..PIECE_NAMES {
             let Some((key, entry)) = self.next_name(&mut access, output)? else { break };

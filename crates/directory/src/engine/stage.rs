@@ -561,12 +561,13 @@ impl<'a> Assembly<'a> {
             None => content.size == header.size,
         };
         if let Some(file) = file {
-            if Stat::of(&file)?.size() != header.size {
+            let stat = Stat::of(&file)?;
+            if stat.size() != header.size {
                 file.set_len(header.size)?;
             }
             // A patch gets the attributes too, although only its blocks are used. If the file system refuses them, the
             // error so comes before any tree has changed.
-            header.meta.apply(&file)?;
+            header.meta.apply_to(&file, &stat)?;
         }
         (content.size, content.version) =
             (header.size, if is_confirmed { header.label.version } else { Version::default() });

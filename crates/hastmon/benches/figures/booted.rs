@@ -9,7 +9,7 @@ use hastmon_harness::programs::{hastmon, hastmonctl};
 use hastmon_harness::time::{WAIT_TIMEOUT, pause};
 use hastmon_harness::waiting::now;
 
-const CONFIG: &str = "/srv/hastmon.conf";
+pub(crate) const CONFIG: &str = "/srv/hastmon.conf";
 /// The time limit for copying a million files.
 pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The resolution of the measured times.

@@ -54,32 +54,41 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         peer: Some((Peer::Lsyncd, |_| with_lsyncd())),
     },
     Measurement {
-        figures: &[figure("first copy: small files", "s", None)],
+        figures: &[
+            figure("first copy: small files", "s", None),
+            figure("first copy: small files, until OK", "s", None),
+        ],
         measure: |_| first_copy::with_hastmon(Tree::SmallFiles),
         peer: Some((Peer::Lsyncd, |_| first_copy::with_rsync(Tree::SmallFiles))),
     },
     Measurement {
-        figures: &[figure("first copy: small files, by cp on one host", "s", None)],
+        figures: &[figure("local cp: small files", "s", None)],
         measure: |_| first_copy::locally(Tree::SmallFiles),
         peer: None,
     },
     Measurement {
-        figures: &[figure("first copy: a system's files", "s", None)],
+        figures: &[
+            figure("first copy: a system's files", "s", None),
+            figure("first copy: a system's files, until OK", "s", None),
+        ],
         measure: |_| first_copy::with_hastmon(Tree::Root),
         peer: Some((Peer::Lsyncd, |_| first_copy::with_rsync(Tree::Root))),
     },
     Measurement {
-        figures: &[figure("first copy: a system's files, by cp on one host", "s", None)],
+        figures: &[figure("local cp: a system's files", "s", None)],
         measure: |_| first_copy::locally(Tree::Root),
         peer: None,
     },
     Measurement {
-        figures: &[figure("first copy: large files", "s", None)],
+        figures: &[
+            figure("first copy: large files", "s", None),
+            figure("first copy: large files, until OK", "s", None),
+        ],
         measure: |_| first_copy::with_hastmon(Tree::LargeFiles),
         peer: Some((Peer::Lsyncd, |_| first_copy::with_rsync(Tree::LargeFiles))),
     },
     Measurement {
-        figures: &[figure("first copy: large files, by cp on one host", "s", None)],
+        figures: &[figure("local cp: large files", "s", None)],
         measure: |_| first_copy::locally(Tree::LargeFiles),
         peer: None,
     },

@@ -352,12 +352,12 @@ impl Files {
 
     /// Writes a file to the disk before it is read, or in a short round notes it for later. Fails if its content may be
     /// damaged, and would replace the standby's.
-    fn write_back(&mut self, output: &mut Output<'_>, header: &Header, file: &File, inode: u32) -> io::Result<()> {
-        let key = &header.key;
+    fn write_back(&mut self, output: &mut Output<'_>, header: &Header, file: &File, stat: &Stat) -> io::Result<()> {
+        let (key, inode) = (&header.key, short_mix(&[stat.inode()]));
         if matches!(self.round, Round::Later | Round::Paused | Round::Check) && !self.polled.contains(key) {
             self.writeback.deferred.insert(key.clone());
         } else {
-            output.wait(|_| self.writeback.write(key, file))?;
+            output.wait(|_| self.writeback.write_with(key, file, stat));
         }
         let replaces = self.writeback.is_damaged(inode)
             && self.counterpart(key, inode).is_some()
@@ -418,7 +418,7 @@ impl Files {
             queued: self.queued.unwrap_or(0),
             is_tracked,
         };
-        self.write_back(output, &header, &file, entry.inode)?;
+        self.write_back(output, &header, &file, &stat)?;
         let known = if is_doubted { None } else { known };
         if is_doubted && self.installed.get(key) == Some(&Some(Version::default())) {
             // This is a rebuild or a repair, which relies on no earlier hints.

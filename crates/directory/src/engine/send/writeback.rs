@@ -72,7 +72,12 @@ impl Writeback {
 
     /// Writes a file's data. Returns whether that has shown it to be damaged.
     pub(super) fn write(&mut self, key: &Key, file: &File) -> io::Result<bool> {
-        let (stat, tree) = (Stat::of(file)?, key.in_tree().0);
+        Ok(self.write_with(key, file, &Stat::of(file)?))
+    }
+
+    /// The same for a caller that has just read the file's status.
+    pub(super) fn write_with(&mut self, key: &Key, file: &File, stat: &Stat) -> bool {
+        let tree = key.in_tree().0;
         let is_recent = stat.age() < WRITEBACK_TIME;
         if is_recent {
             self.uncommitted.insert(tree.to_vec(), key.parent());
@@ -90,11 +95,11 @@ impl Writeback {
                 let inode = short_mix(&[stat.inode()]);
                 self.damaged.insert(inode);
                 self.found.push(inode);
-                return Ok(true);
+                return true;
             }
             _ => {}
         }
-        Ok(false)
+        false
     }
 
     /// Writes the deferred files, and makes all written data durable. Returns the files that have turned out damaged.
