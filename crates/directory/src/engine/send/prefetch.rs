@@ -29,8 +29,10 @@ fn request(access: &mut Access, key: &Key) -> io::Result<bool> {
 pub(super) fn during<T>(mut access: Access, files: &[Key], work: impl FnOnce() -> T) -> T {
     let is_done = AtomicBool::new(false);
     let prefetch = || {
-        let mut left = files.iter().take_while(|_| !is_done.load(Ordering::Relaxed));
-        while let Some(key) = left.next() {
+        let mut left = files.iter();
+        while !is_done.load(Ordering::Relaxed)
+            && let Some(key) = left.next()
+        {
             // An error is reported when the file is sent.
             if request(&mut access, key).unwrap_or(false) {
                 left.nth(SKIPPED_FILES - 1);

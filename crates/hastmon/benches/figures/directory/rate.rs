@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::{LINE, hosts};
-use crate::booted::{COPY_TIMEOUT, await_ok, resource, standby, start_hastmon};
+use crate::booted::{COPY_TIMEOUT, await_ok, resource, setting, standby, start_hastmon};
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::time::pause;
 use hastmon_harness::waiting::now;
@@ -103,7 +103,7 @@ pub(super) fn highest(load: Load) -> Vec<f64> {
     await_ok(&site, COPY_TIMEOUT);
     let primary = site.holder("wiki").unwrap();
     let mut best = vec![0.0, f64::NAN];
-    for rate in RATES {
+    for rate in RATES.into_iter().filter(|rate| *rate >= setting("HASTMON_BENCH_LOWEST_RATE", 0)) {
         let (reached, longest) = load.try_rate(primary, standby(&site, "wiki"), rate);
         eprintln!("  {reached:.0} changes a second: the longest delay is {longest:.2?}");
         if longest > MAX_DELAY {
