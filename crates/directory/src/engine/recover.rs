@@ -152,10 +152,7 @@ fn record(store: &mut Store, names: &[Key]) {
     for key in names {
         let _ = store.examine(&mut access, key, Cause::default());
     }
-    // A running primary commits all changes of a while together, which saves a sync for each file.
-    if !was_recording {
-        store.commit();
-    }
+    store.commit();
     store.is_recording = was_recording;
 }
 
