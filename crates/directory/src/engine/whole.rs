@@ -189,10 +189,15 @@ fn advice_for(copy: &Path) -> String {
             "`rm -f {SCRATCH}/postmaster.pid` and `runuser -u postgres -- postgres --single -D {SCRATCH} -c \
              config_file=/dev/null DATABASE`"
         ),
-        Some(Server::Mysql) => format!(
-            "`mysqld --no-defaults --user=mysql --datadir={SCRATCH} --socket={SCRATCH}/socket --skip-networking \
-             --skip-grant-tables`"
-        ),
+        Some(Server::Mysql) => {
+            // Without its binary log, MariaDB refuses to start if a commit was in progress. That commit may have been
+            // acknowledged. MySQL finds its binary log by itself.
+            let option = if copy.join("aria_log_control").exists() { " --tc-heuristic-recover=commit" } else { "" };
+            format!(
+                "`mysqld --no-defaults --user=mysql --datadir={SCRATCH} --socket={SCRATCH}/socket --skip-networking \
+                 --skip-grant-tables{option}`"
+            )
+        }
         Some(Server::Mongodb) => format!("`mongod --dbpath {SCRATCH} --bind_ip {SCRATCH}/query.sock --nounixsocket`"),
         None => "the server on that copy".to_owned(),
     };
