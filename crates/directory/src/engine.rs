@@ -90,6 +90,7 @@ mod progress;
 mod recover;
 mod redo;
 mod replace;
+mod restore;
 mod roots;
 mod scan;
 mod send;

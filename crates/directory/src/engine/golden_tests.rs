@@ -126,9 +126,10 @@ fn rewrite_redo(old: &Value) -> Result<Value, String> {
     Ok(serde_json::from_str(json).unwrap())
 }
 
-/// Whether a sample is a message of the protocol that copied files one by one.
+/// Whether a sample is a message of a protocol that copied or recovered files one by one.
 fn is_retired(name: &str, sample: &Value) -> bool {
-    let has_request = ["List", "Fetch", "Rsync", "Verify"].iter().any(|request| sample.get(request).is_some());
+    let has_request =
+        ["List", "Fetch", "Rsync", "Verify", "Put", "Restore"].iter().any(|request| sample.get(request).is_some());
     matches!(name, "changes" | "answer") || (name == "request" && (has_request || sample == "Changes"))
 }
 

@@ -7,32 +7,30 @@
 //! this node has had, because only the changed files were set aside, and those need not fit any others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
-
-use rustix::fs::{RenameFlags, renameat_with};
-use rustix::io::Errno;
 
 use super::compare::Examples;
 use super::content::Layout;
 use super::deletions::Event;
 use super::dir::{Dir, Stat, if_present};
 use super::index::checksum_of;
-use super::key::{Key, SHARED_MEMORY};
+use super::key::Key;
 use super::meta::{Meta, Owners};
-use super::roots::Access;
+use super::restore::related;
 use super::shared::Shared;
-use super::side::{INCOMING, KeptCategory, MAX_DEPTH, Side, batches, has_files};
-use super::staged::Staged;
-use super::store::{Cause, MAX_CHANGED, PAGE, Store};
+use super::side::{KeptCategory, MAX_DEPTH, Side, batches, has_files};
+use super::store::{MAX_CHANGED, PAGE};
 use super::whole;
-use super::wire::{Body, Link, Peer, Request, describe};
+use super::wire::{Body, Group, Link, Peer, Request, describe};
 use crate::servers;
 
 /// A preview names this many of the files that would come back.
 const MAX_PREVIEWED: usize = 20;
+/// One request offers this many groups, which share the primary's syncs. Their directories stay open on both nodes.
+const MAX_OFFERS: usize = 1000;
+const MAX_OFFERED_DIRECTORIES: usize = 100;
 
 /// The operator's order.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,117 +41,6 @@ pub(super) enum Mode {
     Add,
     /// Puts the files of one incident in place of the last primary's.
     Replace,
-}
-
-/// The names that must be free before a file comes back: its own, and those of its database and journals. SQLite would
-/// apply a journal to the wrong database.
-fn related(key: &Key) -> Vec<Key> {
-    let mut names = key.family();
-    names.extend(names.first().map(|database| database.with_suffix(SHARED_MEMORY)));
-    names
-}
-
-/// Files are added only while the service runs here. They are replaced only while it is stopped, because it would go on
-/// using the old ones.
-pub(super) fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
-    match (shared.is_serving(), replaces) {
-        (false, false) => Err(io::Error::other("the resource does not run")),
-        (true, true) => Err(io::Error::other("the resource is running")),
-        _ => Ok(()),
-    }
-}
-
-/// Returns the names that one file or directory, or a database with its journals, needs on the primary. `None` if it
-/// cannot have them.
-pub(super) fn free_names(
-    shared: &Shared,
-    files: &[(Key, Meta, Body)],
-    replaces: bool,
-) -> io::Result<Option<(Access, Vec<Key>)>> {
-    let (first, _, body) = files.first().ok_or(ErrorKind::InvalidData)?;
-    let (first, is_directory) = (first.clone(), matches!(body, Body::Directory));
-    let names = if is_directory { vec![first.clone()] } else { related(&first) };
-    if first.is_root() || !files.iter().all(|(key, ..)| names.contains(key)) {
-        return Err(ErrorKind::InvalidData.into());
-    }
-    let mut access = open_tree(shared, &first, replaces)?;
-    // The primary's database and journals are replaced only if the database itself arrives, and not for a journal
-    // alone.
-    let may_replace = replaces && !is_directory && names.first() == Some(&first);
-    let is_obstacle = |stat: Stat| !may_replace || stat.kind().is_dir();
-    let store = shared.store();
-    let is_of_database = store.databases.contains(&store.index, &first);
-    drop(store);
-    let is_free = !is_of_database
-        && files.iter().all(|(key, ..)| shared.roots.includes(key, is_directory))
-        && !names.iter().any(|key| access.stat(key).ok().flatten().is_some_and(is_obstacle));
-    Ok(is_free.then_some((access, names)))
-}
-
-/// The primary's side of [`Request::Restore`]: stores one file, or a database with its journals. It replaces no file.
-pub(super) fn accept(shared: &Shared, link: &mut Link, files: Vec<(Key, Meta, Body)>) -> io::Result<()> {
-    let Some((mut access, names)) = free_names(shared, &files, false)? else { return link.reply(&false) };
-    let first = names.first().ok_or(ErrorKind::InvalidData)?;
-    let Some((dir, _)) = if_present(access.locate(first))? else { return link.reply(&false) };
-    link.reply(&true)?;
-    link.output.flush()?;
-    let (side, mut staged) = (Side::open(&mut access, first, &shared.setup.state_dir, true)?, Vec::new());
-    for (key, mut meta, body) in files {
-        meta.localize(&mut Owners::default())?;
-        let file = match body {
-            Body::Directory => None,
-            _ => Some(Staged::create(side.enter(INCOMING, true)?, &meta, &body, &mut link.input)?),
-        };
-        staged.push((key, meta, file));
-    }
-    let mut store = shared.writer()?;
-    check_service(shared, false)?;
-    let mut is_created = true;
-    // The journals are created first, so that a service which finds the database also finds them.
-    for (key, meta, file) in staged.iter().rev() {
-        is_created = is_created && create(&dir, key.split().1, meta, file.as_ref())?;
-    }
-    dir.file().sync_all()?;
-    record(&mut store, &names);
-    drop(store);
-    link.reply(&is_created)
-}
-
-/// Checks that files may come back now, and creates the top directory if the primary has never had it.
-fn open_tree(shared: &Shared, key: &Key, replaces: bool) -> io::Result<Access> {
-    let (mut store, tree) = (shared.writer()?, &shared.roots.of(key)?.key);
-    check_service(shared, replaces)?;
-    if store.access().stat(tree)?.is_none() {
-        store.create_root(tree)?;
-    }
-    Ok(store.access())
-}
-
-/// Gives a staged file its name, or creates a directory. Returns `false`, and replaces nothing, if the name is taken.
-fn create(dir: &Dir, name: &[u8], meta: &Meta, file: Option<&Staged>) -> io::Result<bool> {
-    let Some(staged) = file else {
-        return Ok(dir.make(name)? && meta.apply(dir.enter(name)?.file()).map(|()| true)?);
-    };
-    let created = match renameat_with(&staged.dir, &*staged.name, dir, name, RenameFlags::NOREPLACE) {
-        // Older versions of ZFS lack the flag.
-        Err(Errno::INVAL) => staged.dir.link(&staged.name, dir, name),
-        renamed => renamed.map_err(Into::into),
-    };
-    match created {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
-        created => created.map(|()| true),
-    }
-}
-
-/// Gives the recovered files their versions at once. If a later scan found them while the service is stopped, the
-/// standbys would take them for a restored backup and keep their old files.
-fn record(store: &mut Store, names: &[Key]) {
-    let (was_recording, mut access) = (std::mem::replace(&mut store.is_recording, true), store.access());
-    for key in names {
-        let _ = store.examine(&mut access, key, Cause::default());
-    }
-    store.commit();
-    store.is_recording = was_recording;
 }
 
 /// The reply to [`Request::Deletions`].
@@ -228,14 +115,15 @@ fn restored_moment(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> i
     Ok(shared.store().record.given_up.iter().copied().find(|moment| *moment == others.wrapping_add(sum)))
 }
 
-/// Removes the files that have replaced the primary's from a folder's directory `dir`, which was the tree's `key`.
-fn remove_sent(shared: &Shared, dir: &Dir, key: &Key) -> io::Result<()> {
+/// Removes the empty directories from a folder's directory `dir`, which was the tree's `key`. After a replacement, it
+/// first removes the files that were sent.
+fn clean(shared: &Shared, dir: &Dir, key: &Key, mode: Mode) -> io::Result<()> {
     for name in dir.names()?.collect::<io::Result<Vec<_>>>()? {
         let (key, Some(stat)) = (key.join(&name), dir.stat(&name)?) else { continue };
         if stat.kind().is_dir() && key.names().count() <= MAX_DEPTH {
-            remove_sent(shared, &dir.enter(&name)?, &key)?;
+            clean(shared, &dir.enter(&name)?, &key, mode)?;
             let _ = dir.remove_empty(&name);
-        } else if !stat.kind().is_dir() && !is_of_server(shared, &key) {
+        } else if mode == Mode::Replace && !stat.kind().is_dir() && !is_of_server(shared, &key) {
             dir.unlink(&name)?;
         }
     }
@@ -364,6 +252,9 @@ struct Recovery<'a> {
     of_servers: Examples,
     /// The paths of the first files that a preview has found.
     previewed: Vec<String>,
+    /// The groups for the next request, each with the directory that has its files.
+    offers: Vec<(Dir, Group)>,
+    offered_directories: usize,
 }
 
 impl Recovery<'_> {
@@ -380,12 +271,9 @@ impl Recovery<'_> {
                 self.conflicts.add(&key);
             } else if stat.kind().is_dir() {
                 if self.mode != Mode::Preview && !self.history.is_deleted(&key) {
-                    self.put(dir, &group)?;
+                    self.offer(dir, &group)?;
                 }
                 self.walk(&dir.enter(&name)?, &key)?;
-                if self.mode == Mode::Add {
-                    let _ = dir.remove_empty(&name);
-                }
             } else if group.first() == Some(&key) {
                 self.bring_back(dir, &key, &group)?;
             }
@@ -403,11 +291,11 @@ impl Recovery<'_> {
             group.iter().for_each(|member| self.deleted.add(member));
             return Ok(());
         }
-        let comes_back = match self.mode {
-            Mode::Preview => !self.history.is_taken(key) && self.shared.roots.includes(key, false),
-            Mode::Add | Mode::Replace => self.put(dir, group)?,
-        };
-        if comes_back && self.mode == Mode::Preview {
+        if self.mode != Mode::Preview {
+            return self.offer(dir, group);
+        }
+        let comes_back = !self.history.is_taken(key) && self.shared.roots.includes(key, false);
+        if comes_back {
             // A file of the same name in an older incident could then not come back, and the preview must show that.
             self.history.present.insert(key.clone());
             self.previewed.extend(group.iter().map(|member| self.shared.roots.show(member)));
@@ -458,44 +346,62 @@ impl Recovery<'_> {
         text
     }
 
-    fn describe(&mut self, dir: &Dir, key: &Key) -> io::Result<(Meta, Body, Option<File>)> {
+    fn describe(&mut self, dir: &Dir, key: &Key) -> io::Result<(Key, Meta, Body)> {
         let name = key.split().1;
         let stat = dir.stat(name)?.ok_or(ErrorKind::NotFound)?;
-        let (mut meta, body, content) = if stat.kind().is_file() {
+        let (mut meta, body) = if stat.kind().is_file() {
             let file = dir.read(name)?;
-            (Meta::of(&file, &stat)?, Body::Inline(Layout::of(&file, &stat)?), Some(file))
+            (Meta::of(&file, &stat)?, Body::Inline(Layout::of(&file, &stat)?))
         } else {
-            describe(dir, name, &stat).map(|(meta, body)| (meta, body, None))?
+            describe(dir, name, &stat)?
         };
         if !self.shared.roots.of(key)?.tree.options.numeric_owners {
             meta.add_names(&mut self.owners);
         }
-        Ok((meta, body, content))
+        Ok((key.clone(), meta, body))
     }
 
-    /// Offers files that belong together to the primary, and returns whether it has stored them. Added files are removed
-    /// here only after the primary has synced them.
-    fn put(&mut self, dir: &Dir, group: &[Key]) -> io::Result<bool> {
-        let (mut files, mut contents) = (Vec::new(), Vec::new());
-        for key in group {
-            let (meta, body, content) = self.describe(dir, key)?;
-            if let (Some(file), Body::Inline(layout)) = (content, &body) {
-                contents.push((file, layout.clone()));
+    /// Adds a group of the directory `dir` to the next request.
+    fn offer(&mut self, dir: &Dir, keys: &[Key]) -> io::Result<()> {
+        let group = keys.iter().map(|key| self.describe(dir, key)).collect::<io::Result<_>>()?;
+        if self.offers.len() >= MAX_OFFERS || self.offered_directories >= MAX_OFFERED_DIRECTORIES {
+            self.put()?;
+        }
+        let parent_of = |group: &Group| group.first().map(|(key, ..)| key.parent());
+        let is_same_directory = self.offers.last().is_some_and(|(_, last)| parent_of(last) == parent_of(&group));
+        self.offered_directories += usize::from(!is_same_directory);
+        self.offers.push((dir.clone(), group));
+        Ok(())
+    }
+
+    /// Sends the offered groups, and counts those that the primary has stored. Added files are removed here only after the
+    /// primary has synced them.
+    fn put(&mut self) -> io::Result<()> {
+        self.offered_directories = 0;
+        let offers = std::mem::take(&mut self.offers);
+        if offers.is_empty() {
+            return Ok(());
+        }
+        let groups = offers.iter().map(|(_, group)| group.clone()).collect();
+        let request = if self.mode == Mode::Replace { Request::Stage(groups) } else { Request::Add(groups) };
+        let wanted: Vec<bool> = self.link.call(&request)?;
+        for ((dir, group), _) in offers.iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted) {
+            for (key, _, body) in group {
+                if let Body::Inline(layout) = body {
+                    layout.read(&dir.read(key.split().1)?, &mut self.link.output)?;
+                }
             }
-            files.push((key.clone(), meta, body));
         }
-        let is_directory = matches!(files.first(), Some((_, _, Body::Directory)));
-        let replaces = self.mode == Mode::Replace;
-        let request = if replaces { Request::Stage(files) } else { Request::Restore { files, replaces } };
-        if !self.link.call::<bool>(&request)? {
-            return Ok(false);
+        let stored: Vec<bool> = self.link.receive()?;
+        for ((dir, group), is_stored) in offers.iter().zip(stored) {
+            for (key, ..) in group.iter().filter(|(_, _, body)| !matches!(body, Body::Directory)) {
+                if is_stored && self.mode == Mode::Add {
+                    dir.unlink(key.split().1)?;
+                }
+                if is_stored { &mut self.returned } else { &mut self.conflicts }.add(key);
+            }
         }
-        contents.iter().try_for_each(|(file, layout)| layout.read(file, &mut self.link.output))?;
-        let is_stored = self.link.receive()?;
-        if is_stored && !is_directory && !replaces {
-            group.iter().try_for_each(|key| dir.unlink(key.split().1))?;
-        }
-        Ok(is_stored)
+        Ok(())
     }
 }
 
@@ -597,18 +503,35 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
             shared.setup.resource
         )));
     }
-    let (owners, returned, conflicts, deleted, of_servers, previewed) = Default::default();
-    let mut recovery =
-        Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, of_servers, previewed };
+    let (owners, returned, conflicts, deleted, of_servers, previewed, offers, offered_directories) = Default::default();
+    let mut recovery = Recovery {
+        shared,
+        link,
+        mode,
+        history,
+        owners,
+        returned,
+        conflicts,
+        deleted,
+        of_servers,
+        previewed,
+        offers,
+        offered_directories,
+    };
     let (incident, mut left) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
-    all.iter().try_for_each(|folder| recovery.walk(&folder.open()?, &folder.tree))?;
+    for folder in &all {
+        recovery.walk(&folder.open()?, &folder.tree)?;
+        recovery.put()?;
+    }
     if let Some(moment) = moment {
         recovery.link.call::<()>(&Request::Replace(moment))?;
-        all.iter().try_for_each(|folder| remove_sent(shared, &folder.open()?, &folder.tree))?;
     }
-    for folder in all {
-        if mode != Mode::Preview && folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
-            left.push(folder);
+    if mode != Mode::Preview {
+        for folder in all {
+            clean(shared, &folder.open()?, &folder.tree, mode)?;
+            if folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
+                left.push(folder);
+            }
         }
     }
     let (places, mut may_replace) = (paths_of(&left), false);

@@ -2,19 +2,21 @@
 //! record. A failure of either node therefore leaves the old moment or the new one.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
+use std::io;
+
+use rustix::fs::syncfs;
 
 use super::aside::Keeper;
 use super::change::{self, Batch, Change, HardLinks};
 use super::index::{Version, checksum_of};
 use super::key::Key;
-use super::meta::{Meta, Owners};
+use super::meta::Owners;
 use super::random;
-use super::recover::{check_service, free_names};
+use super::restore::{Admitted, admit, check_service};
 use super::shared::Shared;
 use super::side::Stagings;
 use super::staged::Staged;
-use super::wire::{Body, Label, Link};
+use super::wire::{Body, Group, Label, Link};
 
 /// The files that one stream has staged. Dropping it removes them.
 #[derive(Default)]
@@ -27,30 +29,29 @@ pub(super) struct Replacement {
 
 impl Replacement {
     /// Answers [`Request::Stage`](super::wire::Request::Stage).
-    pub(super) fn stage(&mut self, shared: &Shared, link: &mut Link, files: Vec<(Key, Meta, Body)>) -> io::Result<()> {
-        let Some((mut access, names)) = free_names(shared, &files, true)? else { return link.reply(&false) };
-        link.reply(&true)?;
-        link.output.flush()?;
+    pub(super) fn stage(&mut self, shared: &Shared, link: &mut Link, groups: Vec<Group>) -> io::Result<()> {
+        let Admitted { mut access, tree, names } = admit(shared, link, &groups, true)?;
         // The primary's journals do not fit the database that arrives.
         let store = shared.store();
-        self.batch.extend(
-            names.into_iter().filter(|key| store.index.present(key).is_some()).map(|key| (key, Change::Remove)),
-        );
+        let present = names.iter().flatten().flatten().filter(|key| store.index.present(key).is_some());
+        self.batch.extend(present.map(|key| (key.clone(), Change::Remove)));
         drop(store);
-        for (key, mut meta, body) in files {
-            meta.localize(&mut Owners::default())?;
+        let (staging, mut owners) = (self.stagings.of(&mut access, &tree, &shared.setup.state_dir)?, Owners::default());
+        let wanted = groups.into_iter().zip(&names).filter(|(_, names)| names.is_some());
+        for (key, mut meta, body) in wanted.flat_map(|(group, _)| group) {
+            meta.localize(&mut owners)?;
             let label = Label { version: Version(random()), offset: 0, is_linked: false };
             if matches!(body, Body::Directory) {
                 self.batch.insert(key, Change::Directory(label, meta));
                 continue;
             }
-            let staging = self.stagings.of(&mut access, &key, &shared.setup.state_dir)?;
-            let staged = Staged::create(staging, &meta, &body, &mut link.input)?;
+            let staged = Staged::create(staging.clone(), &meta, &body, &mut link.input)?;
             let stat = staged.dir.stat(&staged.name)?.ok_or(io::ErrorKind::NotFound)?;
             self.sum = self.sum.wrapping_add(checksum_of(&key, stat.shape()));
             self.batch.insert(key, Change::Replace(label, staged));
         }
-        link.reply(&true)
+        syncfs(&staging)?;
+        link.reply(&Vec::from_iter(names.iter().map(Option::is_some)))
     }
 
     /// Installs the staged files if the result has the checksum `moment`. The old files go to a folder `replaced`.

@@ -15,7 +15,7 @@ use super::send::Sender;
 use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
 use super::wire::{Hello, Link, Listed, OLDEST_PEER, Request};
-use super::{compare, discard, lock, random, recover};
+use super::{compare, discard, lock, random, recover, restore};
 
 pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
     for stream in streams {
@@ -51,7 +51,7 @@ impl Session {
             let Ok(request) = serde_json::from_slice(&self.link.line()?) else {
                 return Err(io::Error::other(format!(
                     "it does not know a request of this node. If this node runs hastmon before {OLDEST_PEER}, upgrade \
-                     it to that release first"
+                     it to that release first. Otherwise upgrade the older node"
                 )));
             };
             match request {
@@ -67,12 +67,8 @@ impl Session {
                 Request::Names(cursor) => self.link.reply(&self.names(cursor.as_ref())?)?,
                 Request::Moment(request) => sender.answer(shared, &mut self.link, request)?,
                 Request::Compare { files, is_exact } => self.link.reply(&compare::answer(shared, &files, is_exact)?)?,
-                Request::Put(key, meta, body) => recover::accept(shared, &mut self.link, vec![(key, meta, body)])?,
-                Request::Restore { files, replaces: false } => recover::accept(shared, &mut self.link, files)?,
-                Request::Restore { replaces: true, .. } => {
-                    return Err(io::Error::other("nothing was replaced. Upgrade hastmon on this node first"));
-                }
-                Request::Stage(files) => replacement.stage(shared, &mut self.link, files)?,
+                Request::Add(groups) => restore::add(shared, &mut self.link, groups)?,
+                Request::Stage(groups) => replacement.stage(shared, &mut self.link, groups)?,
                 Request::Replace(moment) => {
                     std::mem::take(&mut replacement).install(shared, moment)?;
                     self.link.reply(&())?;

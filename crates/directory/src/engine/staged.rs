@@ -20,7 +20,7 @@ impl Staged {
         Self { dir, name: format!("{:016x}", random()).into_bytes(), stays: false }
     }
 
-    /// Creates a special file, or a regular one from `data`, which is synced.
+    /// Creates a special file, or a regular one from `data`. The caller must sync it.
     pub(super) fn create(dir: Dir, meta: &Meta, body: &Body, data: &mut dyn Read) -> io::Result<Self> {
         let staged = Self::reserve(dir);
         match body {
@@ -30,7 +30,6 @@ impl Staged {
                 let file = staged.dir.create(&staged.name)?;
                 layout.write(data, &file)?;
                 meta.apply(&file)?;
-                file.sync_all()?;
             }
             _ => return Err(ErrorKind::InvalidData.into()),
         }

@@ -47,11 +47,9 @@ pub(super) enum Request {
     Moment(MomentRequest),
     /// The number of all files, and the fingerprint of each of these that exists with this size.
     Compare { files: Vec<(Key, u64)>, is_exact: bool },
-    /// `Restore` of one file, without `replaces`. It is only received.
-    Put(Key, Meta, Body),
-    /// Whether the names of a file, or of a SQLite database and its journals, are free. If they are, the data follows,
-    /// and the second reply says whether the files were created. It is refused with `replaces`.
-    Restore { files: Vec<(Key, Meta, Body)>, replaces: bool },
+    /// For each of these groups of one tree, whether its names are free. The data of those follows, and the second reply
+    /// says for each group whether it was created.
+    Add(Vec<Group>),
     /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
     /// node answers.
     Deletions(Vec<Key>),
@@ -59,11 +57,14 @@ pub(super) enum Request {
     Checksum { replaced: BTreeSet<Key>, bytes: u64 },
     /// The lines that describe the node's set-aside folders. It first discards those whose lines are in this text.
     Discard(String),
-    /// Like `Restore`, but the files may have the names of the writer's, and wait for `Replace`.
-    Stage(Vec<(Key, Meta, Body)>),
+    /// Like `Add`, but the files may have the names of the writer's, and wait for `Replace`.
+    Stage(Vec<Group>),
     /// Installs the files that this stream has staged, if the result has this checksum.
     Replace(u64),
 }
+
+/// The files that come back together or not at all: one file or directory, or a SQLite database and its journals.
+pub(super) type Group = Vec<(Key, Meta, Body)>;
 
 /// The primary's description of its copy.
 #[derive(Serialize, Deserialize)]
@@ -261,14 +262,16 @@ impl Link {
         Ok(Self { socket: Arc::new(socket), input, output })
     }
 
-    /// Buffers a message. The buffer is sent when it is full, or before the next message is read.
+    /// Buffers a message. The buffer is sent when it is full, or before a read must wait.
     pub(super) fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         self.output.write_all(&serde_json::to_vec(message)?)?;
         self.output.write_all(b"\n")
     }
 
     pub(super) fn line(&mut self) -> io::Result<Vec<u8>> {
-        self.output.flush()?;
+        if !self.input.buffer().contains(&b'\n') {
+            self.output.flush()?;
+        }
         let mut line = Vec::new();
         (&mut self.input).take(MAX_LINE).read_until(b'\n', &mut line)?;
         if line.pop() == Some(b'\n') { Ok(line) } else { Err(io::Error::other("the connection has ended")) }

@@ -214,6 +214,23 @@ fn each_incident_keeps_a_usable_database_that_can_replace_the_primarys() {
 }
 
 #[test]
+fn recovery_of_more_files_and_directories_than_one_request_takes_leaves_only_the_conflict() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; touch a/f");
+    let mut pair = Pair::running();
+    let unsent = "mkdir -p many/flat; cd many; for n in $(seq 1100); do echo $n >flat/$n; done
+        for n in $(seq 120); do mkdir -p $n/inner; echo $n >$n/inner/file; ln -s inner $n/link; done; cp -a . ../a";
+    pair.fail_over(A, unsent, "mkdir b/flat; echo newer >b/flat/500");
+    let message = pair.recover(A, false).unwrap();
+    assert!(message.contains("brought back: 1339 ") && message.contains("primary: 1 (flat/500)"), "{message}");
+    assert_eq!(sh("diff -rq many b | sort"), "Files many/flat/500 and b/flat/500 differ\nOnly in b: f");
+    assert_eq!(sh("cd a.state/trees/app/set-aside/*; find . | sort"), ".\n./flat\n./flat/500");
+    pair.converge();
+}
+
+#[test]
 fn repeated_changes_on_a_standby_keep_their_names_and_push_out_no_failover() {
     if !is_isolated() {
         return;
