@@ -23,7 +23,7 @@ use super::shared::Shared;
 use super::side::{KeptCategory, MAX_DEPTH, Side, batches, has_files};
 use super::store::{MAX_CHANGED, PAGE};
 use super::whole;
-use super::wire::{Body, Group, Link, Peer, Request, describe};
+use super::wire::{Body, Group, Link, Peer, Request, bytes_of, describe};
 use crate::servers;
 
 /// A preview names this many of the files that would come back.
@@ -31,6 +31,8 @@ const MAX_PREVIEWED: usize = 20;
 /// One request offers this many groups, which share the primary's syncs. Their directories stay open on both nodes.
 const MAX_OFFERS: usize = 1000;
 const MAX_OFFERED_DIRECTORIES: usize = 100;
+/// A larger group has its own request. The primary needs room for a whole request, and an interruption loses it.
+const MAX_OFFERED_BYTES: u64 = 16 << 20;
 
 /// The operator's order.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -255,6 +257,7 @@ struct Recovery<'a> {
     /// The groups for the next request, each with the directory that has its files.
     offers: Vec<(Dir, Group)>,
     offered_directories: usize,
+    offered_bytes: u64,
 }
 
 impl Recovery<'_> {
@@ -364,9 +367,13 @@ impl Recovery<'_> {
     /// Adds a group of the directory `dir` to the next request.
     fn offer(&mut self, dir: &Dir, keys: &[Key]) -> io::Result<()> {
         let group = keys.iter().map(|key| self.describe(dir, key)).collect::<io::Result<_>>()?;
-        if self.offers.len() >= MAX_OFFERS || self.offered_directories >= MAX_OFFERED_DIRECTORIES {
+        if self.offers.len() >= MAX_OFFERS
+            || self.offered_directories >= MAX_OFFERED_DIRECTORIES
+            || self.offered_bytes + bytes_of(&group) > MAX_OFFERED_BYTES
+        {
             self.put()?;
         }
+        self.offered_bytes += bytes_of(&group);
         let parent_of = |group: &Group| group.first().map(|(key, ..)| key.parent());
         let is_same_directory = self.offers.last().is_some_and(|(_, last)| parent_of(last) == parent_of(&group));
         self.offered_directories += usize::from(!is_same_directory);
@@ -377,7 +384,7 @@ impl Recovery<'_> {
     /// Sends the offered groups, and counts those that the primary has stored. Added files are removed here only after the
     /// primary has synced them.
     fn put(&mut self) -> io::Result<()> {
-        self.offered_directories = 0;
+        (self.offered_directories, self.offered_bytes) = (0, 0);
         let offers = std::mem::take(&mut self.offers);
         if offers.is_empty() {
             return Ok(());
@@ -393,7 +400,7 @@ impl Recovery<'_> {
             }
         }
         let stored: Vec<bool> = self.link.receive()?;
-        for ((dir, group), is_stored) in offers.iter().zip(stored) {
+        for ((dir, group), &is_stored) in offers.iter().zip(&stored) {
             for (key, ..) in group.iter().filter(|(_, _, body)| !matches!(body, Body::Directory)) {
                 if is_stored && self.mode == Mode::Add {
                     dir.unlink(key.split().1)?;
@@ -401,7 +408,7 @@ impl Recovery<'_> {
                 if is_stored { &mut self.returned } else { &mut self.conflicts }.add(key);
             }
         }
-        Ok(())
+        if stored.len() < offers.len() { self.link.receive() } else { Ok(()) }
     }
 }
 
@@ -503,7 +510,8 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
             shared.setup.resource
         )));
     }
-    let (owners, returned, conflicts, deleted, of_servers, previewed, offers, offered_directories) = Default::default();
+    let (owners, returned, conflicts, deleted, of_servers, previewed, offers, offered_directories, offered_bytes) =
+        Default::default();
     let mut recovery = Recovery {
         shared,
         link,
@@ -517,6 +525,7 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
         previewed,
         offers,
         offered_directories,
+        offered_bytes,
     };
     let (incident, mut left) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
     for folder in &all {

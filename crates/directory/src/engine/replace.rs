@@ -4,8 +4,6 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use rustix::fs::syncfs;
-
 use super::aside::Keeper;
 use super::change::{self, Batch, Change, HardLinks};
 use super::index::{Version, checksum_of};
@@ -38,6 +36,7 @@ impl Replacement {
         drop(store);
         let (staging, mut owners) = (self.stagings.of(&mut access, &tree, &shared.setup.state_dir)?, Owners::default());
         let wanted = groups.into_iter().zip(&names).filter(|(_, names)| names.is_some());
+        let mut received = Vec::new();
         for (key, mut meta, body) in wanted.flat_map(|(group, _)| group) {
             meta.localize(&mut owners)?;
             let label = Label { version: Version(random()), offset: 0, is_linked: false };
@@ -47,10 +46,11 @@ impl Replacement {
             }
             let staged = Staged::create(staging.clone(), &meta, &body, &mut link.input)?;
             let stat = staged.dir.stat(&staged.name)?.ok_or(io::ErrorKind::NotFound)?;
+            received.push(staged.name.clone());
             self.sum = self.sum.wrapping_add(checksum_of(&key, stat.shape()));
             self.batch.insert(key, Change::Replace(label, staged));
         }
-        syncfs(&staging)?;
+        Staged::sync_all(&staging, &received)?;
         link.reply(&Vec::from_iter(names.iter().map(Option::is_some)))
     }
 

@@ -1,9 +1,9 @@
 //! The primary's side of `replica recover`: stores the files that a standby has set aside, and replaces none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Write as _};
 
-use rustix::fs::{RenameFlags, renameat_with, syncfs};
+use rustix::fs::{RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use super::dir::{Dir, Stat, if_present};
@@ -14,7 +14,7 @@ use super::shared::Shared;
 use super::side::{INCOMING, Side};
 use super::staged::Staged;
 use super::store::{Cause, Store};
-use super::wire::{Body, Group, Link};
+use super::wire::{Body, Group, Link, bytes_of};
 
 /// The names that must be free before a file comes back: its own, and those of its database and journals. SQLite would
 /// apply a journal to the wrong database.
@@ -74,9 +74,22 @@ pub(super) fn admit(shared: &Shared, link: &mut Link, groups: &[Group], replaces
         store.create_root(&tree)?;
     }
     let mut access = store.access();
-    let names = groups.iter().map(|group| free_names(&store, &mut access, group, replaces));
-    let names = names.collect::<io::Result<Vec<_>>>()?;
+    let (mut names, mut new_directories, mut bytes) = (Vec::new(), BTreeSet::new(), 0_u64);
+    for group in groups {
+        let (first, _, body) = group.first().ok_or(ErrorKind::InvalidData)?;
+        // A replacement creates all directories at its end.
+        let has_parent =
+            replaces || new_directories.contains(&first.parent()) || if_present(access.locate(first))?.is_some();
+        let free = if has_parent { free_names(&store, &mut access, group, replaces)? } else { None };
+        if free.is_some() {
+            new_directories.extend(matches!(body, Body::Directory).then(|| first.clone()));
+            bytes = bytes.saturating_add(bytes_of(group));
+        }
+        names.push(free);
+    }
     drop(store);
+    // The sender would not read an error that comes during the transfer.
+    access.directory(&tree)?.check_room(bytes)?;
     link.reply(&Vec::from_iter(names.iter().map(Option::is_some)))?;
     link.output.flush()?;
     Ok(Admitted { access, tree, names })
@@ -95,7 +108,7 @@ pub(super) fn add(shared: &Shared, link: &mut Link, mut groups: Vec<Group>) -> i
             }
         }
     }
-    syncfs(&incoming)?;
+    Staged::sync_all(&incoming, &Vec::from_iter(staged.values().map(|file| file.name.clone())))?;
     let mut store = shared.writer()?;
     check_service(shared, false)?;
     let (mut access, mut parents, mut changed, mut stored) = (store.access(), BTreeMap::new(), Vec::new(), Vec::new());
@@ -119,7 +132,8 @@ pub(super) fn add(shared: &Shared, link: &mut Link, mut groups: Vec<Group>) -> i
     parents.values().try_for_each(|dir| dir.file().sync_all())?;
     record(&mut store, &changed);
     drop(store);
-    result.and_then(|()| link.reply(&stored))
+    link.reply(&stored)?;
+    result
 }
 
 /// Gives a staged file its name, or creates a directory. Returns `false`, and replaces nothing, if the name is taken.

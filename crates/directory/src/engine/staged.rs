@@ -2,6 +2,9 @@
 
 use std::io::{self, ErrorKind, Read};
 
+use rustix::fs::syncfs;
+
+use super::content::FEW_FILES;
 use super::dir::Dir;
 use super::meta::Meta;
 use super::random;
@@ -34,6 +37,19 @@ impl Staged {
             _ => return Err(ErrorKind::InvalidData.into()),
         }
         Ok(staged)
+    }
+
+    /// Waits until the content of these staged files is on disk.
+    pub(super) fn sync_all(dir: &Dir, names: &[Vec<u8>]) -> io::Result<()> {
+        if names.len() > FEW_FILES {
+            return Ok(syncfs(dir)?);
+        }
+        for name in names {
+            if dir.stat(name)?.is_some_and(|stat| stat.kind().is_file()) {
+                dir.read(name)?.sync_all()?;
+            }
+        }
+        Ok(())
     }
 
     /// A further name in `staging` for the file `name` of `dir`.

@@ -48,7 +48,7 @@ pub(super) enum Request {
     /// The number of all files, and the fingerprint of each of these that exists with this size.
     Compare { files: Vec<(Key, u64)>, is_exact: bool },
     /// For each of these groups of one tree, whether its names are free. The data of those follows, and the second reply
-    /// says for each group whether it was created.
+    /// says for each group whether it was created. If that reply covers fewer groups, an error follows.
     Add(Vec<Group>),
     /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
     /// node answers.
@@ -65,6 +65,11 @@ pub(super) enum Request {
 
 /// The files that come back together or not at all: one file or directory, or a SQLite database and its journals.
 pub(super) type Group = Vec<(Key, Meta, Body)>;
+
+pub(super) fn bytes_of(group: &Group) -> u64 {
+    let sizes = group.iter().map(|(_, _, body)| if let Body::Inline(layout) = body { layout.bytes() } else { 0 });
+    sizes.fold(0, u64::saturating_add)
+}
 
 /// The primary's description of its copy.
 #[derive(Serialize, Deserialize)]

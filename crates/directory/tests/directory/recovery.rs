@@ -231,6 +231,34 @@ fn recovery_of_more_files_and_directories_than_one_request_takes_leaves_only_the
 }
 
 #[test]
+fn recovery_that_fails_halfway_names_the_cause_and_goes_on_from_there() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/late");
+    let mut pair = Pair::running();
+    let unsent = "cd a; mkdir taken; echo 1 | tee early late/file >/dev/null
+        for file in taken/large videos-1 videos-2; do head -c 40M /dev/urandom >$file; done";
+    pair.fail_over(A, unsent, "touch b/taken");
+    let left = "cd a.state/trees/app/set-aside/*; echo $(find * -type f | sort)";
+    sh("chattr +i b/late");
+    let error = pair.recover(A, false).unwrap_err();
+    assert!(error.contains("not permitted"), "{error}");
+    assert_eq!(sh(left), "late/file taken/large videos-1 videos-2");
+
+    // There is room for one large file, and none is spent on the file whose directory cannot come back.
+    // The nodes share a disk, so a link keeps the recovered file from making room.
+    sh("ln a.state/trees/app/set-aside/*/videos-1 .");
+    sh("chattr -i b/late; sync; fallocate -l $(($(stat -fc '%a * %S' .) - (65 << 20))) filler");
+    let error = pair.recover(A, false).unwrap_err();
+    assert!(error.contains("storage"), "{error}");
+    assert_eq!(sh(left), "taken/large videos-2");
+    sh("rm filler");
+    let message = pair.recover(A, false).unwrap();
+    assert!(message.contains("back: 1 (videos-2)") && message.contains("primary: 1 (taken/large)"), "{message}");
+}
+
+#[test]
 fn repeated_changes_on_a_standby_keep_their_names_and_push_out_no_failover() {
     if !is_isolated() {
         return;
