@@ -241,6 +241,15 @@ impl History {
     }
 }
 
+/// The content of the next request.
+#[derive(Default)]
+struct Offers {
+    /// Each group with the directory that has its files.
+    groups: Vec<(Dir, Group)>,
+    directories: usize,
+    bytes: u64,
+}
+
 struct Recovery<'a> {
     shared: &'a Shared,
     link: Link,
@@ -254,10 +263,7 @@ struct Recovery<'a> {
     of_servers: Examples,
     /// The paths of the first files that a preview has found.
     previewed: Vec<String>,
-    /// The groups for the next request, each with the directory that has its files.
-    offers: Vec<(Dir, Group)>,
-    offered_directories: usize,
-    offered_bytes: u64,
+    offers: Offers,
 }
 
 impl Recovery<'_> {
@@ -367,25 +373,24 @@ impl Recovery<'_> {
     /// Adds a group of the directory `dir` to the next request.
     fn offer(&mut self, dir: &Dir, keys: &[Key]) -> io::Result<()> {
         let group = keys.iter().map(|key| self.describe(dir, key)).collect::<io::Result<_>>()?;
-        if self.offers.len() >= MAX_OFFERS
-            || self.offered_directories >= MAX_OFFERED_DIRECTORIES
-            || self.offered_bytes + bytes_of(&group) > MAX_OFFERED_BYTES
+        if self.offers.groups.len() >= MAX_OFFERS
+            || self.offers.directories >= MAX_OFFERED_DIRECTORIES
+            || self.offers.bytes + bytes_of(&group) > MAX_OFFERED_BYTES
         {
             self.put()?;
         }
-        self.offered_bytes += bytes_of(&group);
+        self.offers.bytes += bytes_of(&group);
         let parent_of = |group: &Group| group.first().map(|(key, ..)| key.parent());
-        let is_same_directory = self.offers.last().is_some_and(|(_, last)| parent_of(last) == parent_of(&group));
-        self.offered_directories += usize::from(!is_same_directory);
-        self.offers.push((dir.clone(), group));
+        let is_same_directory = self.offers.groups.last().is_some_and(|(_, last)| parent_of(last) == parent_of(&group));
+        self.offers.directories += usize::from(!is_same_directory);
+        self.offers.groups.push((dir.clone(), group));
         Ok(())
     }
 
     /// Sends the offered groups, and counts those that the primary has stored. Added files are removed here only after the
     /// primary has synced them.
     fn put(&mut self) -> io::Result<()> {
-        (self.offered_directories, self.offered_bytes) = (0, 0);
-        let offers = std::mem::take(&mut self.offers);
+        let offers = std::mem::take(&mut self.offers).groups;
         if offers.is_empty() {
             return Ok(());
         }
@@ -510,23 +515,9 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
             shared.setup.resource
         )));
     }
-    let (owners, returned, conflicts, deleted, of_servers, previewed, offers, offered_directories, offered_bytes) =
-        Default::default();
-    let mut recovery = Recovery {
-        shared,
-        link,
-        mode,
-        history,
-        owners,
-        returned,
-        conflicts,
-        deleted,
-        of_servers,
-        previewed,
-        offers,
-        offered_directories,
-        offered_bytes,
-    };
+    let (owners, returned, conflicts, deleted, of_servers, previewed, offers) = Default::default();
+    let mut recovery =
+        Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, of_servers, previewed, offers };
     let (incident, mut left) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
     for folder in &all {
         recovery.walk(&folder.open()?, &folder.tree)?;
