@@ -227,6 +227,8 @@ impl Cluster {
     pub(crate) fn end_proofs(&mut self) {
         self.prove();
         self.wait_for = None;
+        // The helper makes test commits until it has the new goal, and each also writes to the journal of changed tables.
+        self.until(self.primary.unwrap(), |node| node.report.leader.is_none());
         self.nodes[self.primary.unwrap()].sql("DROP TABLE hastmon.proof");
     }
 
