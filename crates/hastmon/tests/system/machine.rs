@@ -23,9 +23,10 @@ fn plan(nodes: &[&str]) -> Plan {
     Plan::new(nodes).set("lease", "1h").set("stop_timeout", "30")
 }
 
-/// Two nodes with five heartbeats per second and no witness.
+/// Two nodes with five heartbeats per second and no witness. With the usual `complaint_count`, `b` would take the resource
+/// if the test needs more than 0.6 s to make `a` the primary.
 fn pair() -> Plan {
-    plan(&["a", "b"]).set("heartbeat_interval", "200ms")
+    plan(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "300")
 }
 
 /// Three nodes. The heartbeat is one second, so that a busy machine is not mistaken for a dead one.
