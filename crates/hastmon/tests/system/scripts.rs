@@ -190,15 +190,20 @@ fn replacing_a_running_script_affects_only_the_next_hook_run() {
 
 #[test]
 fn every_hook_that_ignores_sigterm_is_killed_at_its_timeout_and_logged() {
-    let limits = "start_timeout 1\nstop_timeout 1\nstatus_timeout 1\nhook_timeout 1";
     let events = ["role", "start", "connect", "status", "stop"];
     // A node whose `status` hangs would leave that resource to a standby that can take over.
     let plan = pair().set("auto_takeover", "off").set("attempts", "1000");
     // For each resource, the hook with the same name hangs.
-    let lab = plan.in_resource(limits).resources(events.map(str::to_owned)).loopback();
+    let lab = plan.resources(events.map(str::to_owned)).loopback();
+    let mut text = lab.standard_config();
     for event in events {
-        lab.before_hook("a", event, "[ $name = $event ] && { trap '' TERM; log hung; while :; do sleep 0.05; done; }");
+        // Only that hook gets the short limit, because the others can need a second on a busy machine.
+        let (start, limit) =
+            (format!("resource {event} {{"), if matches!(event, "role" | "connect") { "hook" } else { event });
+        text = text.replace(&start, &format!("{start}\n{limit}_timeout 1"));
+        lab.before_hook("a", event, "[ $name = $event ] && { trap '' TERM; log hung; while :; do sleep 1; done; }");
     }
+    lab.write_config(&text);
     let state = |name: &str| {
         let blocks = lab.status("a");
         blocks.into_iter().find(|block| block.name == name).and_then(|block| block.state).unwrap_or_default()
