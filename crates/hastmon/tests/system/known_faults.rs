@@ -27,8 +27,14 @@ fn fault_1_node_with_one_remote_starts_the_resource() {
     assert_eq!(lab.running("a"), 1);
 }
 
+/// Version 0.3 uses 20 % of a core. An unoptimised build can use over 2 % on a busy machine, so the exact bound is in
+/// the module `slow`, which the release check runs with the package.
 #[test]
 fn fault_7_idle_daemon_uses_little_cpu() {
+    assert_idle_nodes_use_less_than(0.1);
+}
+
+fn assert_idle_nodes_use_less_than(limit: f64) {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let used = |node: &str| -> Duration { lab.tree(node).into_iter().map(processor_time).sum() };
@@ -36,8 +42,7 @@ fn fault_7_idle_daemon_uses_little_cpu() {
         let (start, before) = (now_ns(), used(node));
         pause(Duration::from_secs(5));
         let share = used(node).saturating_sub(before).as_secs_f64() / seconds(now_ns() - start);
-        // Version 0.3 uses 20 %, and this version under 0.1 %. The bound leaves room for an unoptimized build.
-        assert!(share < 0.02, "{node} uses {:.1} % of a core", share * 100.0);
+        assert!(share < limit, "{node} uses {:.1} % of a core", share * 100.0);
     }
 }
 
@@ -107,6 +112,13 @@ fn fault_10_connect_respects_the_configured_timeout() {
         });
     }
     assert!(attempts("c").contains(&patient), "c has given up before its timeout");
+}
+
+mod slow {
+    #[test]
+    fn fault_7_idle_daemon_uses_under_two_percent_of_a_core() {
+        super::assert_idle_nodes_use_less_than(0.02);
+    }
 }
 
 mod heavy {
