@@ -33,6 +33,8 @@ create)
     # Without its own file, the branch would be among the files that `replica recover` brings back from an old primary.
     git -C $repository config gc.packRefs false
     git -C $repository config repack.writeBitmaps false
+    # A recovered commit graph would name the commits of the old primary, which the next `gc` removes.
+    git -C $repository config gc.writeCommitGraph false
     push
     ;;
 serve)
