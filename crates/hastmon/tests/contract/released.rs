@@ -18,7 +18,13 @@ fn upgrade(kind: &'static Kind, members: &'static [&'static str], server: &str) 
     let Some(contract) = Contract::start(kind, members, old.parent().unwrap()) else { return };
     let (cluster, (primary, standby)) = (&contract.cluster, contract.roles());
     // The check of MariaDB's next start runs the same program with --help.
-    let servers = || primary.titled(|title| title.contains(server) && !title.contains(" --help"));
+    let servers = || {
+        let mut all = primary.titled(|title| title.contains(server) && !title.contains(" --help"));
+        // A new session has the title of its server for a moment. One that has ended since is left out too.
+        let children: Vec<i32> = all.iter().flat_map(|(_, pid)| process::children(*pid)).collect();
+        all.retain(|(_, pid)| !children.contains(pid) && process::alive(*pid));
+        all
+    };
     let before = servers();
     assert!(!before.is_empty());
     let witness = cluster.site.members().filter(|member| member.name == WITNESS);

@@ -107,7 +107,7 @@ mod slow {
         wait_for("the dispute says what has changed", || {
             let text = db.ctl("b", &["cluster"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
             text.contains("clients wrote nothing on a, and 1 transaction (at ")
-                && text.contains("on b. Files have changed on both a and b.")
+                && text.contains("on b. Files have changed on both a and b")
         });
         assert!(!has_table(&db, "a", "refusal") && db.host("a").read(CONTRACT) == "signed\n");
 

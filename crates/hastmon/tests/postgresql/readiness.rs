@@ -79,7 +79,8 @@ mod slow {
             traces() == before
         });
 
-        let [library, archive, start] = ["needs the library /run/own.so", "does not advance", "would not start again"];
+        let [library, archive, start] =
+            ["needs the library /run/own.so", "does not archive its WAL", "would not start again"];
         let close_segment = ["SELECT pg_logical_emit_message(false, 'test', '')", "SELECT pg_switch_wal()"];
         db.shell(primary, INSTALL_LIBRARY);
         sql(

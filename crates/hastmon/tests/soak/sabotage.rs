@@ -19,7 +19,6 @@ use hastmon_harness::cluster::machine::{Machine, START_DELAY, Shortage};
 use hastmon_harness::cluster::protocols::{Postgresql, Redis};
 use hastmon_harness::cluster::report::{Check, Finding};
 use hastmon_harness::cluster::settings::{Limits, Settings};
-use hastmon_harness::cluster::shop::Mariadb;
 use hastmon_harness::cluster::site::{CLIENT_HOST, SHARED, Site, address};
 use hastmon_harness::cluster::{CONFIG, Cluster, job, stack, wiki};
 use hastmon_harness::process;
@@ -336,11 +335,9 @@ mod slow {
         expect(&cluster, &[Check::RowLost, Check::StandbyLacksData], |case| {
             let (primary, first) = (roles(&cluster, "shop").0, cluster.clients.orders.first().unwrap().number);
             suspend_hastmon(&cluster, case);
-            Mariadb::on(primary, WAIT_TIMEOUT)
-                .unwrap()
-                .query(&format!("DELETE FROM written WHERE id = {first}"))
-                .unwrap();
-            primary.shell("mariadb app -e 'SET sql_log_bin = 0; INSERT INTO written VALUES (1000000000)'");
+            // A logged commit would wait, because replication passes through hastmon.
+            let sql = format!("DELETE FROM written WHERE id = {first}; INSERT INTO written VALUES (1000000000)");
+            primary.shell(&format!("mariadb app -e 'SET sql_log_bin = 0; {sql}'"));
         });
     }
 

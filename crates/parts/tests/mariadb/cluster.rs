@@ -223,12 +223,16 @@ impl Cluster {
         self.step();
     }
 
+    /// Keeps this primary from beginning further test commits. Its helper makes them until it has the new goal.
+    pub(crate) fn pause_proofs(&mut self) {
+        self.wait_for = None;
+        self.until(self.primary.unwrap(), |node| node.report.leader.is_none());
+    }
+
     /// Keeps this primary from making further test commits, even one that it has begun.
     pub(crate) fn end_proofs(&mut self) {
         self.prove();
-        self.wait_for = None;
-        // The helper makes test commits until it has the new goal, and each also writes to the journal of changed tables.
-        self.until(self.primary.unwrap(), |node| node.report.leader.is_none());
+        self.pause_proofs();
         self.nodes[self.primary.unwrap()].sql("DROP TABLE hastmon.proof");
     }
 

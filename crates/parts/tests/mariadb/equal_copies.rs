@@ -366,6 +366,8 @@ mod slow {
     /// Cuts the primary's power while an insert and then a change of a table wait for an acknowledgement. The replica has both, so
     /// its table `copy` has the row 2.
     fn crash_during(cluster: &mut Cluster, change: &str) {
+        // Only two commits reach the log while the first waits, so no test commit may take one of the places.
+        cluster.pause_proofs();
         cluster.nodes.iter_mut().for_each(Node::end_helper);
         cluster.nodes[B].sql("STOP SLAVE IO_THREAD; SET GLOBAL rpl_semi_sync_slave_enabled = 0; START SLAVE IO_THREAD");
         let mut clients = vec![cluster.nodes[A].begin("app", ORDER)];

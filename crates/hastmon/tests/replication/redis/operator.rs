@@ -40,7 +40,7 @@ mod slow {
         let run_id = |node| info(cluster, node, "run_id");
         for (more, to) in [(&[][..], second), (&["--restart", NAME], first)] {
             let servers = ["a", "b"].map(run_id);
-            let output = cluster.ctl("w", &[&["apply", "--yes", "--wait", "30s"], more].concat());
+            let output = cluster.ctl("a", &[&["apply", "--yes", "--wait", "30s"], more].concat());
             assert_eq!(output.code, 0, "{output:?}");
             assert!(["a", "b"].map(run_id).iter().all(|server| !servers.contains(server)));
             writer.wait_writes(to);
