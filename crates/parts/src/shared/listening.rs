@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use hastmon_sys::files::{self, Replace, replace_file};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 
 use super::names::run_directory;
 use super::replica::ReplicaSetup;
@@ -76,14 +76,26 @@ impl NonlocalBind {
         let is_absent = |ip: &&IpAddr| !ip.is_loopback() && !interface_addresses(**ip).concat().contains(ip);
         let mut permit = Self::default();
         for address in addresses.iter().filter(is_absent) {
-            let [for_ipv4, for_ipv6] = NONLOCAL_BIND;
-            let setting = if address.is_ipv4() { for_ipv4 } else { for_ipv6 };
+            let setting = Self::setting_for(*address);
             if let Err(error) = permit.turn_on(setting) {
                 let name = setting.replace('/', ".");
                 eprintln!("the server cannot listen on {address} before this host has it: set {name} = 1 ({error})");
             }
         }
         permit
+    }
+
+    const fn setting_for(address: IpAddr) -> &'static str {
+        let [for_ipv4, for_ipv6] = NONLOCAL_BIND;
+        if address.is_ipv4() { for_ipv4 } else { for_ipv6 }
+    }
+
+    /// The name of the setting that this address needs, if it is off and read-only, as in some containers.
+    pub(crate) fn read_only_setting(address: IpAddr) -> Option<String> {
+        let setting = Self::setting_for(address);
+        let (file, _) = Self::files_of(setting);
+        let is_read_only = statvfs(&file).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
+        (is_read_only && fs::read(&file).is_ok_and(|value| value == b"0\n")).then(|| setting.replace('/', "."))
     }
 
     /// The marks of the settings that hastmon has turned on. Each starting server has a shared lock on the directory.

@@ -13,6 +13,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_
 
 use super::rota::{TRY_TIMEOUT, Tried};
 use crate::address::connections::listeners;
+use crate::shared::listening::NonlocalBind;
 
 /// How much of TCP's handshake a test completes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,14 +90,19 @@ pub fn not_listening(addresses: &[IpAddr], port: u16) -> impl Iterator<Item = Ip
 
 /// The finding for an address on which the server does not listen, usually because it was added after the server's start.
 pub(crate) fn unheard_address(address: IpAddr, resource: &str) -> FailedCheck {
-    let text =
-        format!("nothing listens on {address} until the server restarts: run hastmonctl apply --restart {resource}");
+    let cause = match NonlocalBind::read_only_setting(address) {
+        Some(setting) => format!(", because {setting} is read-only here: set it to 1 from outside the container, and"),
+        None => " until the server restarts:".to_owned(),
+    };
+    let text = format!("nothing listens on {address}{cause} run hastmonctl apply --restart {resource}");
     FailedCheck::new(Check::Address, address.to_string(), text)
 }
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::net::TcpListener;
+
+    use hastmon_testing::apart::{is_isolated, run};
 
     use super::*;
 
@@ -110,6 +116,17 @@ mod tests {
             assert!(connect_through(served, port, handshake).unwrap().is_some());
             assert_eq!(connect_through(other, port, handshake).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         }
+    }
+
+    #[test]
+    fn restart_alone_is_not_advised_where_it_cannot_add_the_address() {
+        if !is_isolated(&["--map-root-user", "--mount", "--net"]) {
+            return;
+        }
+        let text = || unheard_address([192, 0, 2, 10].into(), "db").text;
+        assert!(text().contains("until the server restarts: run hastmonctl apply --restart db"), "{}", text());
+        assert!(run("mount", &["--bind", "-o", "ro", "/proc/sys", "/proc/sys"]));
+        assert!(text().contains("net.ipv4.ip_nonlocal_bind is read-only here: set it to 1"), "{}", text());
     }
 
     #[test]
