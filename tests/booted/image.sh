@@ -3,8 +3,8 @@
 # hastmonctl; without it, they are built.
 # shellcheck disable=SC2034,SC2154 # The variables are shared with tests/booted/pages.sh.
 export HASTMON_HOSTS_SUITE=trixie
-# Container engines need these system calls, and the settings of the host's own network.
-export HASTMON_HOSTS_OPTIONS='--system-call-filter=bpf --system-call-filter=@keyring' SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
+# Container engines need these system calls.
+export HASTMON_HOSTS_OPTIONS='--system-call-filter=bpf --system-call-filter=@keyring'
 
 prepare() { # NODE
     local root=$HASTMON_HOSTS/$1/root
