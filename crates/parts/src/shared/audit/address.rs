@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn restart_alone_is_not_advised_where_it_cannot_add_the_address() {
-        if !is_isolated(&["--map-root-user", "--mount", "--net"]) {
+        if !is_isolated(&["--mount", "--net"]) {
             return;
         }
         let text = || unheard_address([192, 0, 2, 10].into(), "db").text;
