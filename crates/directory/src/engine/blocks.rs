@@ -131,6 +131,16 @@ impl Chunk {
         clipped.filter(|place| !place.is_empty()).collect()
     }
 
+    pub(super) fn range(&self) -> Range<u64> {
+        self.range.clone()
+    }
+
+    /// Whether any byte of `run` is not zero.
+    pub(super) fn has_data_in(&self, run: &Range<u64>) -> bool {
+        let is_zero = |bytes: &[u8]| bytes.chunks(ALIGNMENT).all(|page| [0; ALIGNMENT].starts_with(page));
+        self.extents_in(run).iter().any(|place| !self.bytes_at(place).is_ok_and(is_zero))
+    }
+
     pub(super) fn send(&self, places: &[Range<u64>], to: &mut impl Write) -> io::Result<()> {
         places.iter().try_for_each(|place| to.write_all(self.bytes_at(place)?))
     }

@@ -4,6 +4,9 @@
 //! kernel reports the former, and two lists of extents show the latter. A write is mapped with the last list: where
 //! that is outdated, the next one differs anyway.
 //!
+//! Content that was read can also vanish between two equal lists. A reflink can bring the former blocks back, so the
+//! kernel reports that too. A new hole can drop data from the cache, so data that was read in a hole is read again.
+//!
 //! Hints belong to the digest of the content that a standby has. For any other content, and after any gap in the
 //! kernel's reports, the hint is the whole file. [`verify`](super::verify) finds a hint that was missed nevertheless.
 
@@ -24,8 +27,8 @@ use hastmon_sys::program::{now, sleep};
 use self::proof::{Refusal, check_file, extents_of, proven_trace};
 use self::ranges::Extents;
 pub(super) use self::ranges::Ranges;
-use self::trace::Trace;
-use super::blocks::KEPT_TIME;
+use self::trace::{Event, Trace};
+use super::blocks::{Chunk, KEPT_TIME};
 use super::dir::Stat;
 use super::index::short_mix;
 use super::key::Key;
@@ -61,6 +64,7 @@ struct Reader {
 
 #[derive(Default)]
 struct Tracked {
+    inode_number: u64,
     extents: Extents,
     readers: BTreeMap<u64, Reader>,
     used: Duration,
@@ -81,10 +85,16 @@ struct Disk {
 impl Disk {
     /// Adds the latest writes to the hints. Returns `false` if some may have been missed.
     fn collect(&mut self) -> bool {
-        let Some(writes) = self.trace.writes() else { return false };
+        let Some(events) = self.trace.events() else { return false };
         for file in self.files.values_mut() {
             let mut ranges = Ranges::default();
-            writes.iter().for_each(|written| ranges.extend(file.extents.within(written)));
+            for event in &events {
+                match event {
+                    Event::Write(written) => ranges.extend(file.extents.within(written)),
+                    Event::Reflink { inode, range } if *inode == file.inode_number => ranges.add(range.clone()),
+                    Event::Reflink { .. } => {}
+                }
+            }
             file.mark(&ranges);
         }
         true
@@ -142,7 +152,7 @@ impl State {
         let result = extents_of(file).map(|extents| {
             let tracked = disk.files.entry(stat.inode()).or_default();
             tracked.extents.replace(extents);
-            tracked.used = now();
+            (tracked.inode_number, tracked.used) = (stat.0.stx_ino, now());
         });
         self.disks.insert(stat.device(), disk);
         result
@@ -256,20 +266,21 @@ impl Hints {
         lock(&self.state).refresh(file, reader).map_or_else(Ranges::all, |it| std::mem::take(&mut it.written))
     }
 
-    /// Call this when the standby's content has the new `digest`. The ranges `unread` remain hints. So do the `sent` ones
-    /// without a place of their own on the disk: a new hole or a reflink can drop such data from the cache without a trace.
-    pub(super) fn finish(
-        &self,
-        file: &File,
-        reader: u64,
-        digest: u128,
-        unread: &Ranges,
-        sent: &Ranges,
-    ) -> io::Result<()> {
-        if let Some(Tracked { readers, extents, .. }) = lock(&self.state).file(&Stat::of(file)?)
+    /// Call this for each chunk that was read for a reader, whether it has changed or not.
+    pub(super) fn note_read(&self, stat: &Stat, reader: u64, chunk: &Chunk) {
+        if let Some(Tracked { readers, extents, .. }) = lock(&self.state).file(stat)
             && let Some(reader) = readers.get_mut(&reader)
         {
-            reader.written.extend(unread.iter().chain(sent.iter().flat_map(|range| extents.holes(range))));
+            reader.written.extend(extents.holes(chunk.range()).into_iter().filter(|hole| chunk.has_data_in(hole)));
+        }
+    }
+
+    /// Call this when the standby's content has the new `digest`. The ranges `unread` remain hints.
+    pub(super) fn finish(&self, file: &File, reader: u64, digest: u128, unread: &Ranges) -> io::Result<()> {
+        if let Some(Tracked { readers, .. }) = lock(&self.state).file(&Stat::of(file)?)
+            && let Some(reader) = readers.get_mut(&reader)
+        {
+            reader.written.extend(unread.iter());
             reader.digest = Some(digest);
         }
         Ok(())
@@ -311,3 +322,6 @@ impl Hints {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -107,26 +107,39 @@ fn file_on_xfs_costs_what_has_changed() {
     }
 }
 
-#[test]
-fn writes_that_a_reflink_drops_from_the_cache_do_not_stay_on_the_standby() {
-    const RESETS: &str = r#"import os, random, subprocess, time
+/// Writes the same blocks again and again, and resets the file in between, so that two reads can find the same data.
+fn assert_follows_resets(prepare: &str, reset: &str) {
+    const RESETS: &str = r#"import os, random, sys, time
 for _ in range(50):
+    random.seed(1)
     file = os.open("a/store", os.O_RDWR)
     for _ in range(20):
-        os.pwrite(file, os.urandom(4096), random.randrange(4096) * 4096)
+        os.pwrite(file, random.randbytes(4096), random.randrange(4096) * 4096)
         time.sleep(0.001)
     os.close(file)
-    subprocess.run(["cp", "--reflink", "a/golden.local", "a/store"], check=True)"#;
-    if !is_isolated() {
-        return;
-    }
-    mount(PLAIN, "mkfs.xfs");
+    assert os.system(sys.argv[1]) == 0"#;
     let (mut pair, mut writer) = start("buffered", 16 << 20);
-    sh("cp --reflink a/store a/golden.local");
+    sh(prepare);
     for _ in 0..5 {
-        sh(&format!("python3 -c '{RESETS}'"));
+        sh(&format!("python3 -c '{RESETS}' '{reset}'"));
         writer.step(&mut pair);
-        sh("cmp a/store b/store; cp --reflink a/golden.local a/store");
+        sh(&format!("cmp a/store b/store; {reset}"));
+    }
+}
+
+#[test]
+fn writes_that_a_reflink_drops_from_the_cache_do_not_stay_on_the_standby() {
+    if is_isolated() {
+        mount(PLAIN, "mkfs.xfs");
+        assert_follows_resets("cp --reflink a/store a/golden.local", "cp --reflink a/golden.local a/store");
+    }
+}
+
+#[test]
+fn writes_that_a_hole_drops_from_the_cache_do_not_stay_on_the_standby() {
+    if is_isolated() {
+        mount(PLAIN, "mkfs.xfs");
+        assert_follows_resets("true", "truncate -s 0 a/store; truncate -s 16M a/store");
     }
 }
 

@@ -6,14 +6,16 @@ use std::os::unix::fs::FileExt as _;
 
 use fiemap::{Fiemap, FiemapExtentFlags, FiemapFlags};
 use hastmon_sys::mounts;
-use rustix::fs::{IFlags, Mode, OFlags, StatxAttributes, ioctl_getflags, openat};
+use rustix::fs::{IFlags, Mode, OFlags, StatxAttributes, fstatfs, ioctl_getflags, openat};
 
 use super::ranges::{Extent, Extents, Ranges};
-use super::trace::{Trace, in_sysfs};
+use super::trace::{Event, Trace, in_sysfs};
 use crate::engine::dir::{Dir, Stat};
 
 /// The test write is large enough for a stacked device to split it.
 const TEST_BYTES: u32 = 256 << 10;
+/// The type of XFS in `statfs`.
+const XFS: i128 = 0x5846_5342;
 
 /// Why a large file is read whole.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -82,7 +84,7 @@ pub(super) fn extents_of(file: &File) -> Result<Vec<Extent>, Refusal> {
         if !range.is_empty() && !extent.fe_flags.intersects(Flags::UNKNOWN | Flags::UNWRITTEN) {
             end = range.end;
             let disk = extent.fe_physical.saturating_add(range.start - extent.fe_logical);
-            all.push(Extent { range, disk, is_shared: extent.fe_flags.contains(Flags::SHARED) });
+            all.push(Extent { range, disk });
         }
     }
     Ok(all)
@@ -90,7 +92,9 @@ pub(super) fn extents_of(file: &File) -> Result<Vec<Extent>, Refusal> {
 
 /// Listens to the disk of a private directory, once it has reported all of a write to a nameless file there.
 pub(super) fn proven_trace(private: &Dir) -> Result<Trace, Refusal> {
-    let mut trace = Trace::start(Stat::of(private)?.device()).map_err(|it| Refusal::NoTracing(it.to_string()))?;
+    let is_xfs = i128::from(fstatfs(private).map_err(io::Error::from)?.f_type) == XFS;
+    let mut trace =
+        Trace::start(Stat::of(private)?.device(), is_xfs).map_err(|it| Refusal::NoTracing(it.to_string()))?;
     let unwritable = |error: io::Error| Refusal::Unwritable(error.to_string());
     let file = openat(private, ".", OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
     let (file, mut extents, mut seen) =
@@ -98,12 +102,14 @@ pub(super) fn proven_trace(private: &Dir) -> Result<Trace, Refusal> {
     // The first write only gives the file its place.
     for byte in [1, 2] {
         extents.replace(extents_of(&file)?);
-        trace.writes().ok_or(Refusal::Unreported)?;
+        trace.events().ok_or(Refusal::Unreported)?;
         file.write_all_at(&vec![byte; TEST_BYTES as usize], 0).map_err(unwritable)?;
         Fiemap::with_flags(&file, FiemapFlags::SYNC).next().transpose().map_err(unwritable)?;
     }
-    for written in trace.writes().ok_or(Refusal::Unreported)? {
-        seen.extend(extents.within(&written));
+    for event in trace.events().ok_or(Refusal::Unreported)? {
+        if let Event::Write(written) = event {
+            seen.extend(extents.within(&written));
+        }
     }
     if seen.covers(&(0..TEST_BYTES.into())) { Ok(trace) } else { Err(Refusal::Unreported) }
 }

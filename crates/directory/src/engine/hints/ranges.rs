@@ -49,8 +49,6 @@ impl Extend<Range<u64>> for Ranges {
 pub(super) struct Extent {
     pub(super) range: Range<u64>,
     pub(super) disk: u64,
-    /// Another file has the same blocks, so a write goes elsewhere.
-    pub(super) is_shared: bool,
 }
 
 impl Extent {
@@ -98,11 +96,11 @@ impl Extents {
         moved
     }
 
-    /// The parts of this range of the file that have no place of their own on the disk. Some may be empty.
+    /// The parts of this range of the file that have no place on the disk. Some may be empty.
     pub(super) fn holes(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let later = self.by_offset.iter().skip(self.by_offset.partition_point(|it| it.range.end <= range.start));
         let (mut holes, mut start) = (Vec::new(), range.start);
-        for extent in later.take_while(|it| it.range.start < range.end).filter(|it| !it.is_shared) {
+        for extent in later.take_while(|it| it.range.start < range.end) {
             holes.push(start..extent.range.start);
             start = extent.range.end;
         }
@@ -133,7 +131,7 @@ mod tests {
         for start in (0..SIZE).step_by(5).filter(|start| !mix(&[seed, *start]).is_multiple_of(4)) {
             let (end, disk) = (start + 1 + mix(&[seed, start, 1]) % 5, start * (mix(&[seed, start, 2]) % 2) + seed % 2);
             (start..end).for_each(|at| places[usize::try_from(at).unwrap()] = Some(disk + at - start));
-            extents.push(Extent { range: start..end, disk, is_shared: false });
+            extents.push(Extent { range: start..end, disk });
         }
         (places, extents)
     }

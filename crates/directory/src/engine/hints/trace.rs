@@ -31,7 +31,33 @@ pub(super) fn in_sysfs((major, minor): (u32, u32)) -> PathBuf {
     format!("/sys/dev/block/{major}:{minor}").into()
 }
 
-/// Turns the lines of the trace into completed writes. No I/O.
+/// The event with which XFS begins to give a file the blocks of another. No other trusted file system has reflinks.
+const REFLINK: &str = "xfs_reflink_remap_range";
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    /// These bytes of the file system were written.
+    Write(Range<u64>),
+    /// These bytes of the file with this inode number get other blocks. They may be the ones that it had at the last look,
+    /// and then its extents do not show that it had other content in between.
+    Reflink { inode: u64, range: Range<u64> },
+}
+
+/// Reads a text such as `dev 7:0 bytecount 0x1000 ino 0x83 … pos 0x0 -> ino 0x84 … pos 0x2000`.
+fn read_reflink(text: &str) -> Option<Event> {
+    let number = |text: &str, name: &str| {
+        let word = text.split(' ').skip_while(|word| *word != name).nth(1)?;
+        u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()
+    };
+    let (source, target) = text.split_once(" -> ")?;
+    let start = number(target, "pos")?;
+    Some(Event::Reflink {
+        inode: number(target, "ino")?,
+        range: start..start.saturating_add(number(source, "bytecount")?),
+    })
+}
+
+/// Turns the lines of the trace into events. No I/O.
 #[derive(Default)]
 struct Events {
     /// The sector of the disk at which the file system's partition begins.
@@ -42,9 +68,12 @@ struct Events {
 }
 
 impl Events {
-    /// Reads a line such as `block_rq_complete: 8,0 WS () 2048 + 8 be,0,4 [0]`, and returns the bytes of the file system
-    /// that it completes. `None` for any other line, such as the one about lost events.
-    fn read(&mut self, line: &str, time: Duration) -> Option<Range<u64>> {
+    /// Reads a line such as `block_rq_complete: 8,0 WS () 2048 + 8 be,0,4 [0]`, or one about a reflink. `None` for any
+    /// other line, such as the one about lost events.
+    fn read(&mut self, line: &str, time: Duration) -> Option<Event> {
+        if let Some(text) = line.strip_prefix(REFLINK) {
+            return read_reflink(text);
+        }
         let (before, after) = line.split_once(" + ")?;
         let mut start: u64 = before.rsplit(' ').next()?.parse().ok()?;
         let end = start.saturating_add(after.split(' ').next()?.parse().ok()?);
@@ -53,7 +82,7 @@ impl Events {
             "block_bio_queue" => {
                 let (first, count, _) = self.submitted.entry(end).or_insert((start, 0, time));
                 (*first, *count) = (start.min(*first), *count + 1);
-                return Some(0..0);
+                return Some(Event::Write(0..0));
             }
             "block_bio_complete" => {
                 if let Some((first, count, _)) = self.submitted.remove(&end) {
@@ -64,7 +93,7 @@ impl Events {
             _ => return None,
         }
         let offset = |sector: u64| sector.saturating_sub(self.first_sector).saturating_mul(SECTOR);
-        Some(offset(start)..offset(end))
+        Some(Event::Write(offset(start)..offset(end)))
     }
 }
 
@@ -117,7 +146,7 @@ pub(super) struct Trace {
 
 impl Trace {
     /// Begins to listen to the device with this major and minor number.
-    pub(super) fn start(device: (u32, u32)) -> io::Result<Self> {
+    pub(super) fn start(device: (u32, u32), is_xfs: bool) -> io::Result<Self> {
         let (mut disk, mut events) = (in_sysfs(device), Events::default());
         if disk.join("partition").exists() {
             events.first_sector = fs::read_to_string(disk.join("start"))?.trim().parse().map_err(io::Error::other)?;
@@ -129,11 +158,14 @@ impl Trace {
         let writes = format!("dev == {} && !(rwbs ~ \"R*\")", major << 20 | minor);
         let with_data = format!("{writes} && nr_sector > 0");
         // A stacked device has no queue of requests, and the sectors of its members say nothing about its own.
-        let filters = if disk.join("mq").exists() {
-            vec![("block_rq_complete", &with_data)]
+        let mut filters = if disk.join("mq").exists() {
+            vec![("block", "block_rq_complete", with_data)]
         } else {
-            vec![("block_bio_complete", &writes), ("block_bio_queue", &with_data)]
+            vec![("block", "block_bio_complete", writes), ("block", "block_bio_queue", with_data)]
         };
+        if is_xfs {
+            filters.push(("xfs", REFLINK, format!("dev == {}", device.0 << 20 | device.1)));
+        }
         let instance = Instance::create()?;
         let pipe = files::open(&instance.path("trace_pipe"), OFlags::RDONLY)?;
         let free_buffer = files::open(&instance.path("free_buffer"), OFlags::WRONLY)?;
@@ -143,17 +175,17 @@ impl Trace {
             let _ = fs::write(instance.path("trace_options"), option);
         }
         let mut switches = vec![File::open(instance.path("tracing_on"))?];
-        for (event, filter) in filters {
-            fs::write(instance.path(&format!("events/block/{event}/filter")), filter)?;
-            let switch = instance.path(&format!("events/block/{event}/enable"));
+        for (group, event, filter) in filters {
+            fs::write(instance.path(&format!("events/{group}/{event}/filter")), filter)?;
+            let switch = instance.path(&format!("events/{group}/{event}/enable"));
             fs::write(&switch, "1")?;
             switches.push(File::open(switch)?);
         }
         Ok(Self { pipe, switches, _free_buffer: free_buffer, events, _instance: instance })
     }
 
-    /// The ranges of the file system that were written since the last call. `None` if some may be missing.
-    pub(super) fn writes(&mut self) -> Option<Vec<Range<u64>>> {
+    /// The events since the last call. `None` if some may be missing.
+    pub(super) fn events(&mut self) -> Option<Vec<Event>> {
         let (mut text, mut buffer, time) = (Vec::new(), [0; 16 << 10], now());
         loop {
             match self.pipe.read(&mut buffer) {
@@ -166,9 +198,9 @@ impl Trace {
             let mut digit = [0];
             switch.read_exact_at(&mut digit, 0).is_ok() && digit == *b"1"
         };
-        let writes = String::from_utf8_lossy(&text).lines().map(|line| self.events.read(line, time)).collect();
+        let events = String::from_utf8_lossy(&text).lines().map(|line| self.events.read(line, time)).collect();
         let is_overdue = self.events.submitted.values().any(|(_, _, since)| time > *since + MAX_WRITE_TIME);
-        if self.switches.iter().all(is_on) && !is_overdue { writes } else { None }
+        if self.switches.iter().all(is_on) && !is_overdue { events } else { None }
     }
 }
 
@@ -180,19 +212,32 @@ mod tests {
     fn lines_give_the_bytes_of_the_partition_and_lost_events_give_nothing() {
         let mut events = Events { first_sector: 2048, ..Events::default() };
         let mut read = |line| events.read(line, Duration::ZERO);
-        assert_eq!(read("block_rq_complete: 8,0 WS () 2056 + 8 be,0,4 [0]"), Some(4096..8192));
-        assert_eq!(read("block_rq_complete: 8,0 W () 8 + 8 [-5]"), Some(0..0));
+        assert_eq!(read("block_rq_complete: 8,0 WS () 2056 + 8 be,0,4 [0]"), Some(Event::Write(4096..8192)));
+        assert_eq!(read("block_rq_complete: 8,0 W () 8 + 8 [-5]"), Some(Event::Write(0..0)));
         assert_eq!(read("CPU:1 [LOST 4711 EVENTS]"), None);
+    }
+
+    #[test]
+    fn reflink_gives_the_range_of_its_target() {
+        let line = "xfs_reflink_remap_range: dev 7:0 bytecount 0x1000 ino 0x83 isize 0x9000 disize 0x9000 pos 0x0 \
+                    -> ino 0x84 isize 0x0 disize 0x0 pos 0x2000";
+        let read = |line: &str| Events::default().read(line, Duration::ZERO);
+        assert_eq!(read(line), Some(Event::Reflink { inode: 0x84, range: 0x2000..0x3000 }));
+        // Linux before 5.15 has other names. The files are then read whole.
+        assert_eq!(read(&line.replace("pos", "offset")), None);
     }
 
     #[test]
     fn write_that_was_split_is_complete_as_a_whole() {
         let mut events = Events::default();
         for line in ["block_bio_queue: 253,1 WS 8 + 24 [a + b]", "block_bio_queue: 253,1 WS 24 + 8 [c]"] {
-            assert_eq!(events.read(line, Duration::ZERO), Some(0..0));
+            assert_eq!(events.read(line, Duration::ZERO), Some(Event::Write(0..0)));
         }
         for start in [4096, 4096, 12_288] {
-            assert_eq!(events.read("block_bio_complete: 253,1 WS 24 + 8 [0]", Duration::ZERO), Some(start..16_384));
+            assert_eq!(
+                events.read("block_bio_complete: 253,1 WS 24 + 8 [0]", Duration::ZERO),
+                Some(Event::Write(start..16_384))
+            );
         }
     }
 }

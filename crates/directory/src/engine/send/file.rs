@@ -531,14 +531,15 @@ impl Files {
             self.hints.begin(file, self.reader, hashes.digest())?;
         }
         let written = if log.is_none() { self.written_ranges(&header, file)? } else { Ranges::default() };
-        let mut transfer = Transfer::begin(output, &mut self.chunk, file, &header, &mut hashes)?;
+        let mut transfer =
+            Transfer::begin(output, &mut self.chunk, file, &header, &mut hashes, (&self.hints, self.reader))?;
         let read = match log {
             Some(log) => transfer.ends(log.tail).map(Some),
             None => transfer.ranges(&written, &Ranges::default(), is_direct, is_gone).map(|_| None),
         };
-        let (read, changes, sent) = transfer.finish(read)?;
+        let (read, changes) = transfer.finish(read)?;
         if header.is_tracked {
-            self.hints.finish(file, self.reader, hashes.digest(), &Ranges::default(), &sent)?;
+            self.hints.finish(file, self.reader, hashes.digest(), &Ranges::default())?;
         }
         let may_land_later = is_direct && !(is_tablespace && entry.kind == Kind::Database) && log.is_none();
         self.note_unsettled(&header.key, may_land_later.then(|| hashes.digest()));
@@ -600,11 +601,12 @@ impl Files {
         header.origin = Origin::Version(known.key.clone(), sent);
         self.hints.begin(&file, self.reader, hashes.digest())?;
         let written = self.written_ranges(&header, &file)?;
-        let mut transfer = Transfer::begin(output, &mut self.chunk, &file, &header, &mut hashes)?;
+        let mut transfer =
+            Transfer::begin(output, &mut self.chunk, &file, &header, &mut hashes, (&self.hints, self.reader))?;
         transfer.first = known.pattern.tail;
         let result = transfer.ranges(&written, &read, is_direct, &mut || false);
-        let (skipped, changes, sent) = transfer.finish(result)?;
-        self.hints.finish(&file, self.reader, hashes.digest(), &skipped, &sent)?;
+        let (skipped, changes) = transfer.finish(result)?;
+        self.hints.finish(&file, self.reader, hashes.digest(), &skipped)?;
         let (version, pattern) = (header.label.version, known.pattern.after(&changes));
         self.put_known(&header, hashes, Known { key: known.key, version, pattern, is_complete: true });
         Ok(changes.is_empty())

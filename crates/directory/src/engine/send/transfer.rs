@@ -10,7 +10,8 @@ use rustix::io::Errno;
 use super::output::Output;
 use super::write_pattern::{Changes, MARGIN_CHUNKS};
 use crate::engine::blocks::{Chunk, Hashes};
-use crate::engine::hints::Ranges;
+use crate::engine::dir::Stat;
+use crate::engine::hints::{Hints, Ranges};
 use crate::engine::wire::{Frame, Header};
 
 /// A transfer checks after this many reads, which is a megabyte in a large file, whether its file still exists.
@@ -29,8 +30,8 @@ pub(super) struct Transfer<'a, 'b> {
     /// before it gets there.
     pub(super) first: u64,
     changes: Changes,
-    /// The ranges that were sent, if the file is tracked.
-    sent: Ranges,
+    /// If the file is tracked: its hints, its status, and the reader.
+    hints: Option<(&'a Hints, Stat, u64)>,
 }
 
 impl<'a, 'b> Transfer<'a, 'b> {
@@ -40,12 +41,14 @@ impl<'a, 'b> Transfer<'a, 'b> {
         file: &'a File,
         header: &'a Header,
         hashes: &'a mut Hashes,
+        (hints, reader): (&'a Hints, u64),
     ) -> io::Result<Self> {
+        let hints = if header.is_tracked { Some((hints, Stat::of(file)?, reader)) } else { None };
         let old_size = hashes.size();
         hashes.resize(header.size)?;
         output.frame(&Frame::File(header.clone()))?;
         let changes = Changes::new(hashes.chunk_bytes(), old_size - old_size % hashes.block());
-        Ok(Self { output, chunk, file, header, hashes, old_size, first: 0, changes, sent: Ranges::default() })
+        Ok(Self { output, chunk, file, header, hashes, old_size, first: 0, changes, hints })
     }
 
     /// Reads the blocks that `written` touches, and those that a change of size affects. The chunks in `except` are left
@@ -100,9 +103,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
             self.output.frame(&Frame::Run(run.clone(), places.clone()))?;
             self.chunk.send(&places, &mut self.output.buffer)?;
             self.changes.add(run);
-            if self.header.is_tracked {
-                self.sent.add(run.clone());
-            }
+        }
+        if let Some((hints, stat, reader)) = &self.hints {
+            hints.note_read(stat, *reader, self.chunk);
         }
         Ok(!runs.is_empty())
     }
@@ -129,9 +132,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(read)
     }
 
-    /// Ends the file. Returns the result with the changes and the ranges that were sent.
-    pub(super) fn finish<T>(self, result: io::Result<T>) -> io::Result<(T, Changes, Ranges)> {
+    /// Ends the file. Returns the result with the changes.
+    pub(super) fn finish<T>(self, result: io::Result<T>) -> io::Result<(T, Changes)> {
         self.output.frame(&if result.is_ok() { Frame::Done(Some(self.hashes.digest())) } else { Frame::Unreadable })?;
-        Ok((result?, self.changes, self.sent))
+        Ok((result?, self.changes))
     }
 }
