@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use super::archive::restore;
 use super::instance::Instance;
 use super::limits::{self, Limits};
+use super::local_wal::LocalWal;
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
 use super::side::Entry;
@@ -120,6 +121,9 @@ impl Launcher {
         files::create(&instance.standby_signal())?;
         files::remove(&instance.path(Entry::Promoted))?;
         processes::remove_stale_locks(instance)?;
+        for segment in LocalWal::find(instance).segments_short_of_their_fork()? {
+            files::remove(&segment)?;
+        }
         Replication::standby(source, false).write(instance)?;
         slots::prepare_start(instance)?;
         // The running server's upkeep reports invalid lines.

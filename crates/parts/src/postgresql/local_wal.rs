@@ -9,7 +9,7 @@ use rustix::fs::OFlags;
 
 use super::files::{self, name};
 use super::instance::Instance;
-use super::wal::{History, PAGE_ADDRESS_AT, PAGE_BYTES, Span, segment_start, timeline_of};
+use super::wal::{History, PAGE_ADDRESS_AT, PAGE_BYTES, Span, segment_name, segment_start, timeline_of};
 
 /// The size of a record's header, which ends with the record's checksum.
 const RECORD_HEADER_BYTES: u64 = 24;
@@ -93,6 +93,30 @@ impl LocalWal {
             None => path.extension().is_some_and(|end| end == "history"),
         };
         Ok(files::list(&self.directory)?.into_iter().filter(is_wanted).collect())
+    }
+
+    /// The first segments of timelines that have arrived only up to a point before their fork. They have no WAL of their
+    /// own. PostgreSQL still prefers such a file to its parent's, and then waits for WAL that it already has.
+    pub(super) fn segments_short_of_their_fork(&self) -> Result<Vec<PathBuf>, String> {
+        let Some(generation) = self.newest_timeline().filter(|_| self.segment_size > 0) else { return Ok(Vec::new()) };
+        let mut found = Vec::new();
+        for [parent, child] in self.history(Position { generation, offset: u64::MAX })?.spans().array_windows() {
+            let (fork, size) = (child.begin % self.segment_size, self.segment_size);
+            let Some(last_shared) = fork.checked_sub(1) else { continue };
+            let [old, new] =
+                [parent, child].map(|span| self.directory.join(segment_name(span.timeline, child.begin, size)));
+            // A page that has not arrived has zeros, or the address from the file's former use. An unreadable one counts
+            // as present.
+            let lacks_page = |path: &Path, page: u64| {
+                let address = (child.begin - fork + page * PAGE_BYTES).to_ne_bytes();
+                matches!(read_at(path, page * PAGE_BYTES + PAGE_ADDRESS_AT, 8), Ok(Some(at)) if at != address)
+            };
+            let mut pages = last_shared / PAGE_BYTES..size / PAGE_BYTES;
+            if old.exists() && !lacks_page(&old, pages.start) && pages.all(|page| lacks_page(&new, page)) {
+                found.push(new);
+            }
+        }
+        Ok(found)
     }
 
     /// The timelines that lead to `last`, without the origin.

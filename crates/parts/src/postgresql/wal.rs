@@ -21,6 +21,11 @@ pub(super) fn timeline_of(file: &str) -> Option<u64> {
     u64::from_str_radix(file.get(..8)?, 16).ok()
 }
 
+/// The name of the segment of this timeline that holds `offset`. The size must not be 0.
+pub(super) fn segment_name(timeline: u64, offset: u64, segment_size: u64) -> String {
+    format!("{timeline:08X}{:08X}{:08X}", offset >> 32, (offset & 0xFFFF_FFFF) / segment_size)
+}
+
 /// The offset at which the segment with this name begins.
 pub(super) fn segment_start(file: &str, segment_size: u64) -> Option<u64> {
     let number = u64::from_str_radix(file.get(8..).filter(|rest| rest.len() == 16)?, 16).ok()?;
@@ -82,7 +87,7 @@ impl History {
     pub(super) fn segment_file(&self, offset: u64, segment_size: u64) -> Option<String> {
         let segment = offset.checked_div(segment_size)?;
         let span = self.0.iter().rfind(|span| span.begin / segment_size <= segment)?;
-        Some(format!("{:08X}{:08X}{:08X}", span.timeline, offset >> 32, (offset & 0xFFFF_FFFF) / segment_size))
+        Some(segment_name(span.timeline, offset, segment_size))
     }
 }
 

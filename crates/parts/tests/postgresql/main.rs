@@ -261,6 +261,29 @@ fn incomplete_record_at_the_fork_needs_no_rebuild() {
 }
 
 #[test]
+fn stop_while_the_first_segment_of_a_timeline_arrives_needs_no_rebuild() {
+    let (mut a, mut b) = pair();
+    a.sql("SELECT pg_switch_wal(); SELECT pg_logical_emit_message(true, 'long', repeat('x', 400000))");
+    a.part.stop(LIMIT).unwrap();
+    a.reach(Goal::Observe, CopyState::Down);
+    until(&mut [&mut b], |b| b.report.position.unwrap() >= a.report.position.unwrap());
+    b.lead_alone();
+    let first = b.sql("SELECT pg_walfile_name(pg_current_wal_lsn())");
+    b.sql("INSERT INTO t VALUES (2)");
+    a.reach(Goal::Standby, CopyState::Standby);
+    a.reach(Goal::Stop, CopyState::Down);
+    // These are the files of a standby that has received only one message from its new primary.
+    a.shell(&format!(
+        "cd \"$PGDATA/pg_wal\"; from=\"{}/pg_wal\"; cp \"$from\"/*.history .
+        head -c 128K \"$from/{first}\" >{first}; truncate -r \"$from/{first}\" {first}",
+        b.data.display()
+    ));
+    a.restart_helper();
+    a.follow(&mut b, Rebuild::Forbidden);
+    assert_eq!(a.sql(ROWS), "1,2");
+}
+
+#[test]
 fn lost_slot_and_interrupted_clone_lead_to_a_new_clone_with_the_same_wal_directory() {
     let (mut a, mut b) = pair();
     b.reach(Goal::Stop, CopyState::Down);
