@@ -88,8 +88,7 @@ impl LocalWal {
         let is_wanted = |path: &PathBuf| match segment_start(name(path).trim_end_matches(".partial"), self.segment_size)
         {
             Some(start) if start.saturating_add(self.segment_size) <= offset => false,
-            // A segment that was recycled for later use still has its old address.
-            Some(start) => !matches!(read_at(path, PAGE_ADDRESS_AT, 8), Ok(Some(at)) if at != start.to_ne_bytes()),
+            Some(start) => !lacks_page(path, start, 0),
             None => path.extension().is_some_and(|end| end == "history"),
         };
         Ok(files::list(&self.directory)?.into_iter().filter(is_wanted).collect())
@@ -98,21 +97,19 @@ impl LocalWal {
     /// The first segments of timelines that have arrived only up to a point before their fork. They have no WAL of their
     /// own. PostgreSQL still prefers such a file to its parent's, and then waits for WAL that it already has.
     pub(super) fn segments_short_of_their_fork(&self) -> Result<Vec<PathBuf>, String> {
-        let Some(generation) = self.newest_timeline().filter(|_| self.segment_size > 0) else { return Ok(Vec::new()) };
+        if self.segment_size == 0 {
+            return Ok(Vec::new());
+        }
+        let Some(generation) = self.newest_timeline() else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for [parent, child] in self.history(Position { generation, offset: u64::MAX })?.spans().array_windows() {
             let (fork, size) = (child.begin % self.segment_size, self.segment_size);
             let Some(last_shared) = fork.checked_sub(1) else { continue };
             let [old, new] =
                 [parent, child].map(|span| self.directory.join(segment_name(span.timeline, child.begin, size)));
-            // A page that has not arrived has zeros, or the address from the file's former use. An unreadable one counts
-            // as present.
-            let lacks_page = |path: &Path, page: u64| {
-                let address = (child.begin - fork + page * PAGE_BYTES).to_ne_bytes();
-                matches!(read_at(path, page * PAGE_BYTES + PAGE_ADDRESS_AT, 8), Ok(Some(at)) if at != address)
-            };
-            let mut pages = last_shared / PAGE_BYTES..size / PAGE_BYTES;
-            if old.exists() && !lacks_page(&old, pages.start) && pages.all(|page| lacks_page(&new, page)) {
+            let (start, mut pages) = (child.begin - fork, last_shared / PAGE_BYTES..size / PAGE_BYTES);
+            if old.exists() && !lacks_page(&old, start, pages.start) && pages.all(|page| lacks_page(&new, start, page))
+            {
                 found.push(new);
             }
         }
@@ -146,6 +143,13 @@ fn first_header(span: Span) -> Option<(u64, u64)> {
 /// Nodes compare these values, so the function must stay the same in all releases.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// Whether this page of the segment that begins at `start` is unwritten. It then has zeros, or the address from the file's
+/// former use. An unreadable page counts as written.
+fn lacks_page(path: &Path, start: u64, page: u64) -> bool {
+    let at = page * PAGE_BYTES;
+    matches!(read_at(path, at + PAGE_ADDRESS_AT, 8), Ok(Some(address)) if address != (start + at).to_ne_bytes())
 }
 
 fn read_at(path: &Path, at: u64, length: u64) -> Result<Option<Vec<u8>>, String> {

@@ -265,7 +265,7 @@ impl Cluster {
     #[track_caller]
     #[expect(clippy::disallowed_methods, reason = "a test has no event loop to block")]
     pub(crate) fn until(&mut self, index: usize, mut holds: impl FnMut(&Node) -> bool) {
-        // Five minutes. The slowest comparison needs a minute and a half of two processors.
+        // Five minutes. The test with the slowest comparison takes two on an idle machine.
         for _ in 0..1500 {
             self.step();
             if holds(&self.nodes[index]) {
