@@ -17,6 +17,10 @@ fn sh(script: &str) {
 
 /// Makes a file on XFS with the script `reset`. A round then reads a write that a second reset drops from the cache.
 fn assert_dropped_write_is_hinted(reset: &str) {
+    // The quick tier installs nothing.
+    if !run("sh", &["-c", "command -v mkfs.xfs"]) {
+        return hastmon_testing::skip("this needs mkfs.xfs");
+    }
     if !is_isolated(&["--mount"]) {
         return;
     }
