@@ -108,7 +108,8 @@ fn slow_transfer_is_reported_and_ends_when_its_file_is_gone() {
         drop(frozen);
         pair.converge();
         assert!(written() - before < 20 << 20, "{removal}: {}", written() - before);
-        pair.wait(|[_, b]| b.detail.is_none() && b.warnings.is_empty());
+        // If the primary has tracked the file, the detail still says how large files are read.
+        pair.wait(|[_, b]| b.detail.as_ref().is_none_or(|text| !text.contains("b/video")) && b.warnings.is_empty());
         pair.wait(|_| sh("ls b/.hastmon/app/staging").is_empty());
     }
 }
