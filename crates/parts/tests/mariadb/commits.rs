@@ -44,6 +44,28 @@ mod slow {
     use super::*;
 
     #[test]
+    fn replica_with_an_unreadable_relay_log_is_kept_until_a_primary_replaces_it() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        let member = cluster.nodes[B].member();
+        cluster.nodes[B].end_helper();
+        cluster.nodes[B].sql("STOP SLAVE SQL_THREAD");
+        cluster.nodes[A].sql(&format!("INSERT shop.orders (note) VALUES ('damaged'); {}", ORDER.repeat(5)));
+        cluster.nodes[B].lose_power();
+        cluster.nodes[A].lose_power();
+        cluster.nodes[B].shell("LC_ALL=C sed -i s/damaged/DAMAGED/g data/hastmon-relay.0*");
+        (cluster.primary, cluster.nodes[B].is_on) = (None, true);
+        cluster.until(B, |node| node.report.state == CopyState::Diverged && node.says("Relay log read failure"));
+        assert_ne!(cluster.nodes[B].member(), member);
+        assert_eq!(cluster.nodes[B].report.refused, None);
+        cluster.nodes[B].shell("grep -q DAMAGED data/hastmon-relay.0*");
+
+        cluster.promote(A);
+        cluster.join(B);
+        assert_eq!(cluster.nodes[B].acts, [Act::Clone]);
+        assert_eq!(orders(&cluster.nodes[B]), orders(&cluster.nodes[A]));
+    }
+
+    #[test]
     fn primary_with_a_closed_log_is_restarted_when_it_is_alone_and_could_start() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         close_log(&cluster.nodes[A]);
