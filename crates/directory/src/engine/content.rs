@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek as _};
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use rustix::fs::{FileType, SeekFrom, readlinkat, seek};
 use rustix::io::Errno;
@@ -13,6 +14,8 @@ use super::dir::{Dir, Stat};
 
 /// Up to this many files are synced one by one. For more, syncing their whole file system is quicker.
 pub(super) const FEW_FILES: usize = 32;
+/// A file that has not changed for this long needs no sync, because the kernel has written it to the disk by then.
+pub(super) const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The size of one read or write: large enough for speed, and small enough for the processor's cache.
 const CHUNK: u64 = 256 << 10;
 

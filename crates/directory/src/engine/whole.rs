@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use hastmon_parts::bound::{self, Disk};
 use rustix::fs::{Advice, fadvise, fstatvfs, syncfs};
 
-use super::content;
+use super::content::{self, WRITEBACK_TIME};
 use super::dir::{Dir, Stat, if_present};
 use super::index::{Entry, Kind, State, Version};
 use super::key::Key;
@@ -39,9 +39,10 @@ const SCRATCH: &str = "/var/lib/old-database";
 /// they are equal: a power loss can keep an asynchronous write without its time, and a relation of PostgreSQL is read
 /// while it changes.
 ///
-/// The same holds for the files with a lost write. They are dropped from the cache, which may still have that write.
+/// The same holds for the files that have, or may have, a lost write. They are dropped from the cache, which may still have it.
 pub(super) fn distrust_versions(store: &mut Store) {
-    let (damaged, mut access) = (std::mem::take(&mut store.record.damaged), store.access());
+    let (mut damaged, mut access) = (std::mem::take(&mut store.record.damaged), store.access());
+    damaged.extend(last_written(store, &mut access));
     store.revise(&|entry| damaged.contains(&entry.inode), &mut |store, key, entry| {
         let _ = access.locate(key).and_then(|(dir, name)| Ok(fadvise(dir.read(name)?, 0, None, Advice::DontNeed)?));
         store.set(key, Some(Entry { version: Version(random()), ..entry }));
@@ -53,6 +54,25 @@ pub(super) fn distrust_versions(store: &mut Store) {
             }
         }
     }
+}
+
+/// The inodes of the last files that a failed writer has changed. Its record can lack their write errors: a program that syncs a file
+/// takes the error away, and the failing disk may have had the record too.
+fn last_written(store: &Store, access: &mut Access) -> Vec<u32> {
+    let Some(term) = store.record.terms.last().filter(|_| store.record.is_writer) else { return Vec::new() };
+    let is_own = |entry: &Entry| {
+        entry.offset > term.branch.begin
+            && matches!(entry.kind, Kind::File | Kind::Database)
+            && matches!(entry.state, State::Clean | State::Unsent)
+    };
+    let mut ages = Vec::new();
+    for (key, entry) in store.index.after(None, &is_own) {
+        if let Ok(Some(stat)) = access.stat(&key) {
+            ages.push((stat.age(), entry.inode));
+        }
+    }
+    let Some(&(newest, _)) = ages.iter().min() else { return Vec::new() };
+    ages.into_iter().filter(|(age, _)| *age <= newest + WRITEBACK_TIME).map(|(_, inode)| inode).collect()
 }
 
 fn members(store: &Store, directory: &Key) -> Vec<(Key, Entry)> {

@@ -82,6 +82,25 @@ fn damaged_file_does_not_replace_that_of_the_standby_even_after_a_restart() {
 }
 
 #[test]
+fn failed_primary_repairs_a_file_whose_write_error_only_the_service_saw() {
+    if !is_isolated() {
+        return;
+    }
+    mount_thin("a");
+    sh("touch a/first; head -c 9k /dev/urandom >good");
+    let mut pair = Pair::running();
+    pair.copies[A] = None;
+    fill_pool("a");
+    sh("cp good a/upload");
+    assert!(fsync("a/upload").is_err());
+    sh("rm /run/pool/filler");
+    pair.boot(A);
+    pair.fail_over(A, "dd if=a/upload iflag=nocache count=0 status=none; ! cmp -s good a/upload", "true");
+    evict("a/upload");
+    sh("cmp good a/upload; cmp good b/upload");
+}
+
+#[test]
 fn file_that_the_standby_has_is_on_the_disk_of_a_primary_with_btrfs() {
     if !is_isolated() {
         return;

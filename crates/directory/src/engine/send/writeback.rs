@@ -9,13 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::time::Duration;
 
 use fiemap::{Fiemap, FiemapFlags};
 use rustix::fs::{Mode, OFlags, fstatfs, fsync, openat, syncfs};
 use rustix::io::Errno;
 
-use crate::engine::content::FEW_FILES;
+use crate::engine::content::{FEW_FILES, WRITEBACK_TIME};
 use crate::engine::dir::Stat;
 use crate::engine::index::short_mix;
 use crate::engine::key::Key;
@@ -23,8 +22,6 @@ use crate::engine::roots::Access;
 use crate::engine::store::Store;
 use crate::servers::Server;
 
-/// A file that has not changed for this long needs no sync, because the kernel has written it to the disk by then.
-const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The most files in `Record::damaged`, which is saved with each change. The first one already ends the service here.
 const MAX_DAMAGED: usize = 10_000;
 /// The type of btrfs in `statfs`.
