@@ -32,7 +32,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Relation, Upstream};
+use hastmon_replica::{Act, Evidence, Position, Rebuild, Refusal, Relation, Upstream};
 
 use super::Context;
 use crate::config::{Host, Resource};
@@ -74,8 +74,10 @@ pub(super) struct Replicas {
     lead: Option<Lead>,
     forced: forcing::Forced,
     deference: fuller::Deference,
-    /// The server has been down since it last followed a primary, so its files may have been replaced with older ones.
+    /// The server has been down since it last followed a primary, and its files may have been replaced with older ones.
     has_restarted: bool,
+    /// The copy and its position in the last report before that.
+    last_seen: Option<(CopyId, Position)>,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
     is_restarting: bool,
     /// The last report before the latest such restart.
@@ -232,9 +234,7 @@ impl Replicas {
             return;
         }
         self.rebuild.take_if(|copy| beside::are_in_use(&report) || report.copy.is_some_and(|new| new != *copy));
-        self.has_restarted |=
-            report.state == CopyState::Down || (self.report.is_none() && !report.state.is_promotable());
-        self.has_restarted &= report.state != CopyState::Streaming;
+        self.note_restart(&report);
         if self.report().is_none_or(|before| before.state != report.state) {
             let detail = report.summary().cloned();
             cx.event(facts.settings, Event::CopyChanged { state: report.state, detail });
@@ -243,6 +243,22 @@ impl Replicas {
             self.confirmed.take_if(|(confirmed, _)| *confirmed == act);
         }
         self.report = Some((id, report));
+    }
+
+    /// A copy that returns with all that this daemon has seen in it was not restored from a snapshot.
+    fn note_restart(&mut self, report: &Report) {
+        let present = report.copy.zip(report.position);
+        let is_intact =
+            present.zip(self.last_seen).is_some_and(|((copy, end), (before, seen))| copy == before && end >= seen);
+        match report.state {
+            CopyState::Streaming => self.has_restarted = false,
+            CopyState::Standby if is_intact => self.has_restarted = false,
+            CopyState::Down => self.has_restarted = true,
+            state => self.has_restarted |= self.report.is_none() && !state.is_promotable(),
+        }
+        if !self.has_restarted {
+            self.last_seen = present;
+        }
     }
 
     /// Stops a standby whose part has changed or has left the configuration.

@@ -187,6 +187,23 @@ mod tests {
     }
 
     #[test]
+    fn crashed_primary_rejoins_by_itself_if_its_standby_has_only_restarted_its_server() {
+        for seed in 0..SEEDS {
+            let mut site = site(ReplicationMode::Sync, seed);
+            site.world.kernel.database.is_prompt = true;
+            site.world.apply(Fault::Store(B, StoreFault::Block(true)));
+            site.world.apply(Fault::Replica(B, ReplicaCommand::Restart));
+            site.world.run_for(site.cluster.heartbeat);
+            site.world.apply(Fault::PowerLoss(A));
+            site.world.apply(Fault::Store(B, StoreFault::Block(false)));
+            expect_primary(&mut site, B);
+            site.world.apply(Fault::Boot(A));
+            site.world.until(LONG, "both copies work", |world| world.is_in_sync(&[A, B]));
+            assert_eq!(site.world.kernel.violations(), [""; 0], "seed {seed}");
+        }
+    }
+
+    #[test]
     fn lost_state_directory_does_not_lift_the_protection() {
         let mut site = site(ReplicationMode::Sync, 0);
         primary_writes_alone_for_a_moment(&mut site);
