@@ -8,8 +8,10 @@ musl=$(uname -m)-unknown-linux-musl
 export HASTMON_BIN=$built/$musl/release
 export HASTMON_TEST_PROGRAMS=$HASTMON_BIN
 
-# The lines that a run prints at its end.
-summary=''
+# The output that a run prints later.
+results=$(mktemp -d)
+trap 'rm -rf "$results"' EXIT
+echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"
 
 # A failure ends the whole run, because the steps would test outdated programs.
 build_package() {
@@ -21,7 +23,7 @@ build_package() {
         # The wording and the exit code of ldd depend on its version.
         { ldd "$HASTMON_BIN/$program" 2>&1 || :; } | grep -E "statically linked|not a dynamic executable"
     done
-    summary="$(clock $SECONDS) min  building $("$HASTMON_BIN/hastmon" --version)"$'\n'
+    echo "$(clock $SECONDS) min  building $("$HASTMON_BIN/hastmon" --version)" >>"$results/summary"
 }
 
 # The simulator and the models share one optimised build.
@@ -55,10 +57,9 @@ check_steps() { # ALL_STEPS STEP...
     done
 }
 
-# Runs the steps one at a time, and prints their times. A step ends at its first failure, and the next one still runs.
-run_steps() { # STEP...
-    local step began code failed=''
-    echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"
+# A step ends at its first failure, and the next one still runs.
+run_in_turn() { # STEP...
+    local step began code
     # Bash would ignore -e within a step that stood in a condition.
     set +e
     for step; do
@@ -66,10 +67,25 @@ run_steps() { # STEP...
         began=$SECONDS
         (set -e && "step_$step")
         code=$?
-        [ $code = 0 ] || failed+=" $step"
-        summary+="$(clock $((SECONDS - began))) min  $step$([ $code = 0 ] || echo ': FAILED')"$'\n'
+        echo "$(clock $((SECONDS - began))) min  $step$([ $code = 0 ] || echo ': FAILED')" >>"$results/summary"
     done
-    printf '\n%s%s min  in all\n' "$summary" "$(clock $SECONDS)"
-    [ -z "$failed" ] || { echo "FAILED:$failed" && exit 1; }
+}
+
+# Runs two lists of steps at once. The output of the second appears when both have ended.
+run_both() { # STEPS STEPS
+    # shellcheck disable=SC2086 # Lists of words.
+    {
+        # Without the trap, it would ignore Ctrl-C.
+        (trap - INT && run_in_turn $2) >"$results/second" 2>&1 &
+        run_in_turn $1
+    }
+    wait $!
+    cat "$results/second"
+}
+
+# Prints the time of each step, and fails if one has failed.
+report_steps() {
+    printf '\n%s\n%s min  in all\n' "$(cat "$results/summary")" "$(clock $SECONDS)"
+    ! grep -q FAILED "$results/summary" || { echo "FAILED: see above." && exit 1; }
     echo "All steps have passed."
 }
