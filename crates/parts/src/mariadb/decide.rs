@@ -271,8 +271,16 @@ fn decide_for_standby(goal: &Goal, facts: &Facts<'_>, answer: &Answer<'_>, evide
         return facts.report(CopyState::Preparing, why).taking(Step::Terminate);
     }
     let found = seen.damage(record).map(|why| Damage { why, repair: None }).or_else(|| answer.damage.cloned());
-    let undone = (record.has_undone_change && matches!(goal, Goal::Follow { .. })).then(Damage::of_recovery);
-    if let (None, Some(damage)) = (&record.damage, found.or(undone)) {
+    // These copies may still be the best ones, so they are given up only once there is a primary.
+    let has_primary = matches!(goal, Goal::Follow { .. });
+    let undone = (record.has_undone_change && has_primary).then(Damage::of_recovery);
+    let unreadable = match &record.replay_error {
+        Some(why) if has_primary && seen.has_unreadable_relay_log() => {
+            Some(Damage { why: why.clone(), repair: Some(Repair::Clone) })
+        }
+        _ => None,
+    };
+    if let (None, Some(damage)) = (&record.damage, found.or(undone).or(unreadable)) {
         return facts.report(CopyState::Failed, &damage.why).taking(Step::RecordDamage(damage));
     }
     if let Some(fault) = record.fault() {

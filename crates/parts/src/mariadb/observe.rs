@@ -7,6 +7,8 @@ use super::settings::GUARDED;
 
 /// The primary cannot send the log from the replica's position.
 const LOG_UNAVAILABLE: u64 = 1236;
+/// The error of a relay log that cannot be parsed.
+const UNREADABLE_RELAY_LOG: u64 = 1594;
 /// The server has no binary log. If it cannot create the next file, it closes the log for good, but `@@log_bin` stays 1.
 const NO_LOG: u16 = 1381;
 
@@ -105,6 +107,11 @@ impl Observation {
 
     pub(super) const fn is_receiving(&self) -> bool {
         matches!(self.receiver, Receiver::Connecting | Receiver::Connected(_))
+    }
+
+    /// The likely cause is a write that the disk has lost, so the tables may be damaged too.
+    pub(super) fn has_unreadable_relay_log(&self) -> bool {
+        self.status.number("Last_SQL_Errno") == UNREADABLE_RELAY_LOG
     }
 
     /// The history that the copy has once it has applied its relay log.

@@ -27,8 +27,6 @@ const HEARTBEAT: &str = "0.25";
 /// The errors of a change that does not fit the data: a table, column or key exists or is missing, a row is missing or
 /// exists, a foreign key fails, or the log has the transaction's number already.
 const DATA_ERRORS: [u64; 11] = [1050, 1051, 1054, 1060, 1061, 1091, 1032, 1062, 1451, 1452, 1950];
-/// The error of a relay log that cannot be parsed, as after a write that the disk has lost.
-const UNREADABLE_RELAY_LOG: u64 = 1594;
 
 /// Gives a new server its history and hastmon's accounts.
 pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &ReplicaSetup) -> Result<(), String> {
@@ -191,16 +189,13 @@ fn has_skipped(instance: &Instance, session: &mut Session) -> Result<bool, Strin
     Ok(after.has_other_domain() || logged < after.end().saturating_sub(before))
 }
 
-/// Records the transaction at which a replay has failed. The copy is replaced if that cannot be read, because the disk may have lost
-/// other writes too. It is also replaced if the likely cause is a change of a table that was not compared yet.
+/// Records the transaction at which a replay has failed. If it does not fit a table that has changed and was not compared
+/// yet, then that change is the likely cause, and the copy is replaced.
 fn note_failure(instance: &Instance, session: &mut Session, record: Record, why: &str) -> Result<Record, String> {
     let Ok(Observation { applied, executed, status, .. }) = stopped(session) else { return Ok(record) };
     let code = status.number("Last_SQL_Errno");
     if code != 0 {
         instance.write(Mark::ReplayFailed, &format!("{applied} {executed}"))?;
-    }
-    if code == UNREADABLE_RELAY_LOG {
-        return Ok(record.damaged(Damage { why: why.to_owned(), repair: Some(Repair::Clone) }));
     }
     let Some(since) = record.compared_until.filter(|_| DATA_ERRORS.contains(&code)) else { return Ok(record) };
     let databases = instance.line.act(|data| changed::databases(data, since))?;

@@ -56,7 +56,6 @@ mod slow {
         (cluster.primary, cluster.nodes[B].is_on) = (None, true);
         cluster.until(B, |node| node.report.state == CopyState::Diverged && node.says("Relay log read failure"));
         assert_ne!(cluster.nodes[B].member(), member);
-        assert_eq!(cluster.nodes[B].report.refused, None);
         cluster.nodes[B].shell("grep -q DAMAGED data/hastmon-relay.0*");
 
         cluster.promote(A);
