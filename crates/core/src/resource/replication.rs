@@ -76,7 +76,7 @@ pub(super) struct Replicas {
     deference: fuller::Deference,
     /// The server has been down since it last followed a primary, and its files may have been replaced with older ones.
     has_restarted: bool,
-    /// The copy and its position in the last report before that.
+    /// The copy, and the highest position that it has reported since it last followed.
     last_seen: Option<(CopyId, Position)>,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
     is_restarting: bool,
@@ -256,7 +256,7 @@ impl Replicas {
             CopyState::Down => self.has_restarted = true,
             state => self.has_restarted |= self.report.is_none() && !state.is_promotable(),
         }
-        if !self.has_restarted {
+        if is_intact || !self.has_restarted {
             self.last_seen = present;
         }
     }
