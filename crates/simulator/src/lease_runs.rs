@@ -451,6 +451,10 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (2_533_277_216_055_256, FaultMode::Fair),
         // A fence begins just after the links are repaired.
         (386_829_448, FaultMode::Fair),
+        // One of two hosts fences by its previous lease, because the other has missed the longer one.
+        (562_950_118_913_014, FaultMode::Replicated),
+        // The primary loses power just after `apply` has restarted the standby's server.
+        (2_533_274_793_838_284, FaultMode::Fair),
         // A delayed failback.
         (1_437_834_990, FaultMode::Covered),
         // A fenced host boots late, and takes the resource back.
