@@ -59,7 +59,10 @@ pub(super) fn distrust_versions(store: &mut Store) {
 /// The inodes of the last files that a failed writer has changed. Its record can lack their write errors: a program that syncs a file
 /// takes the error away, and the failing disk may have had the record too.
 fn last_written(store: &Store, access: &mut Access) -> Vec<u32> {
-    let Some(term) = store.record.terms.last().filter(|_| store.record.is_writer) else { return Vec::new() };
+    if !store.record.is_writer {
+        return Vec::new();
+    }
+    let Some(term) = store.record.terms.last() else { return Vec::new() };
     let is_own = |entry: &Entry| {
         entry.offset > term.branch.begin
             && matches!(entry.kind, Kind::File | Kind::Database)

@@ -158,8 +158,8 @@ impl Kernel {
     /// The previous lease time of a host, if it has not heard `peer` since the change. That peer may still fence by the previous
     /// times, so the host must do the same to keep its head start.
     fn unconfirmed_change(&self, host: HostId, peer: HostId) -> Option<Duration> {
-        let ((changed, before), contact) =
-            self.fences.retimed.get(&host).zip(self.fences.contacts.get(&(host, peer, None)))?;
+        let (changed, before) = self.fences.retimed.get(&host)?;
+        let contact = self.fences.contacts.get(&(host, peer, None))?;
         (contact.alive <= *changed).then_some(*before)
     }
 
@@ -255,10 +255,10 @@ impl Kernel {
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
             (0..self.hosts.len()).map(HostId).filter(|at| voters.contains(&self.host(*at).name)).collect();
-        let its_lease = self
-            .unconfirmed_change(host, target)
-            .filter(|_| nodes.len() == 2)
-            .map_or(its_lease, |before| before.min(its_lease));
+        let its_lease = match self.unconfirmed_change(host, target) {
+            Some(before) if nodes.len() == 2 => before.min(its_lease),
+            _ => its_lease,
+        };
         let lease_of = |by| if by == host { its_lease } else { self.lease_of_observer(by) };
         let misses = |by: &&HostId| {
             let contact = self.fences.contacts.get(&(**by, target, about)).copied().unwrap_or_default();
