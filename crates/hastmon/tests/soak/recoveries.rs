@@ -385,22 +385,24 @@ fn edit_a_script_on_one_host(scene: &mut Scene, _: &mut Case) -> Result<(), Find
 /// version, so the earlier one must return.
 fn boot_with_a_new_image(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
     let (cluster, primary) = (scene.cluster, scene.cluster.site.machine(scene.primary("stack")));
-    for node in cluster.site.nodes() {
-        node.save(stack::IMAGE, "2");
-        node.sync();
-    }
+    // An earlier round may have upgraded the stack.
+    let running = primary.read(stack::STARTED_IMAGE);
+    let name_image = |version: &str| {
+        for node in cluster.site.nodes() {
+            node.save(stack::IMAGE, version);
+            node.sync();
+        }
+    };
+    name_image(&format!("{}\n", running.trim_end().parse::<u64>().unwrap() + 1));
     pause(scene.random.ms(0, 3000));
     lose(cluster, case, &cluster.site.members().collect::<Vec<_>>());
     let since = now();
     cluster.mend();
     let served = require(cluster, "the stack serves", || !cluster.clients.unserved(since).contains(&"stack"));
     let version = primary.read(stack::STARTED_IMAGE);
-    for node in cluster.site.nodes() {
-        node.shell(&format!("rm {}", stack::IMAGE));
-        node.sync();
-    }
+    name_image(&running);
     served?;
-    if version != "1\n" || cluster.site.holders("stack") != [primary.name] {
+    if version != running || cluster.site.holders("stack") != [primary.name] {
         return Err((
             Check::NoRecovery,
             format!("the new version has started without an order: {}", cluster.summary()),
