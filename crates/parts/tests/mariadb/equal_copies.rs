@@ -240,13 +240,49 @@ mod slow {
         assert_eq!(cluster.nodes[B].member(), member);
     }
 
+    /// Creates the table `wide`, whose comparison takes many rounds.
+    fn create_wide(primary: &Node, definition: &str) {
+        // Such numbers are slow to turn into text.
+        let columns = (0..100).map(|n| format!(", 1e-300 * seq AS v{n}")).collect::<Vec<_>>().concat();
+        primary.sql(&format!("USE shop; CREATE TABLE wide ({definition}) SELECT seq {columns} FROM seq_1_to_60000"));
+    }
+
+    #[test]
+    fn large_table_whose_rows_were_all_logged_does_not_prevent_a_failover() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        create_wide(&cluster.nodes[A], "PRIMARY KEY (seq)");
+        // The first round has ended once the catalog shows that the table must be read whole.
+        cluster.until(B, |node| node.shell("cat data/hastmon-tables.json").contains(r#""extent":"AllRows""#));
+        (cluster.primary, cluster.nodes[A].is_on) = (None, false);
+        cluster.until(B, |node| node.report.state == CopyState::Standby);
+        assert_eq!(cluster.nodes[B].report.doubt, None);
+    }
+
+    #[test]
+    fn only_a_new_column_with_chosen_values_prevents_a_failover_before_its_comparison() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql(
+            "USE shop; CREATE TABLE first (id INT AUTO_INCREMENT PRIMARY KEY, v INT); INSERT first VALUES (), (); \
+             CREATE TABLE second LIKE first; INSERT second VALUES (), ()",
+        );
+        settle(&mut cluster);
+        cluster.until(B, |node| node.shell("cat data/hastmon-tables.json").matches(r#"["id NULL"]"#).count() >= 2);
+        cluster.end_proofs();
+        cluster.nodes[A].sql(
+            "USE shop; ALTER TABLE first MODIFY id BIGINT AUTO_INCREMENT, MODIFY v BIGINT; \
+             ALTER TABLE second ADD token CHAR(36) DEFAULT uuid(), FORCE",
+        );
+        cluster.catch_up(B);
+        (cluster.primary, cluster.nodes[A].is_on) = (Some(B), false);
+        cluster.until(B, |node| node.report.doubt.is_some());
+        let why = cluster.nodes[B].report.doubt.as_ref().unwrap();
+        assert!(why.contains("`second` may differ"), "{why}");
+    }
+
     #[test]
     fn no_move_begins_before_a_large_table_is_compared() {
         let Some(mut cluster) = Cluster::running(2) else { return };
-        // Such numbers are slow to turn into text.
-        let columns = (0..100).map(|n| format!(", 1e-300 * seq AS v{n}")).collect::<Vec<_>>().concat();
-        cluster.nodes[A]
-            .sql(&format!("USE shop; CREATE TABLE wide (PRIMARY KEY (seq)) SELECT seq {columns} FROM seq_1_to_60000"));
+        create_wide(&cluster.nodes[A], "id INT AUTO_INCREMENT PRIMARY KEY");
         let doubts = |node: &Node| node.report.doubt.as_ref().is_some_and(|why| why.contains("`wide` may differ"));
         cluster.until(B, doubts);
         // The doubt outlasts the primary and the helper.

@@ -40,6 +40,9 @@ pub(super) struct Entry {
     commits_alone: bool,
     /// A checksum of the columns, from a time at which the table needed no comparison.
     pub(super) columns: Option<u64>,
+    /// The columns whose values the server chooses, from the same time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) chosen: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -116,11 +119,11 @@ impl Catalog {
         self.is_unsaved = true;
     }
 
-    /// Takes a table off the list. Its columns may have changed, so their checksum is forgotten.
+    /// Takes a table off the list. Its columns may have changed, so they are forgotten.
     pub(super) fn settle(&mut self, name: &str) {
         self.pending.remove(name);
         if let Some(entry) = self.tables.get_mut(name) {
-            entry.columns = None;
+            (entry.columns, entry.chosen) = (None, None);
         }
         self.is_unsaved = true;
     }
@@ -220,6 +223,7 @@ impl Catalog {
         for (name, mut entry) in found {
             let old = self.tables.get(&name);
             entry.columns = old.and_then(|old| old.columns);
+            entry.chosen = old.and_then(|old| old.chosen.clone());
             if old == Some(&entry) {
                 continue;
             }

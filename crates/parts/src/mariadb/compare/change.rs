@@ -55,6 +55,9 @@ pub(in crate::mariadb) struct Change {
     /// The definition and the first rows were found equal.
     #[serde(skip)]
     pub(super) is_sampled: bool,
+    /// The sample has found a new column whose values each server chooses itself.
+    #[serde(skip)]
+    pub(super) has_chosen_values: bool,
     /// How far all rows were found equal.
     #[serde(skip)]
     pub(super) cursor: Option<Cursor>,
@@ -75,6 +78,17 @@ impl Change {
         self.place = self.place.max(later.place);
         self.partitions.extend(later.partitions.iter().cloned());
         (self.rows, self.is_sampled) = (self.rows.max(later.rows), false);
+    }
+
+    /// Whether the rows that are still to be read can differ from those that clients know. After any other change of
+    /// structure, they are read only as a precaution. After a crash, only tables outside the promise are read.
+    pub(super) fn is_doubtful(&self) -> bool {
+        let can_differ = match self.cause {
+            Cause::Unlogged | Cause::PartlyLogged => true,
+            Cause::Structure => self.has_chosen_values,
+            Cause::Crash => false,
+        };
+        can_differ && self.place != Place::FormerPrimary
     }
 
     pub(super) fn may_have_own_rows(&self) -> bool {

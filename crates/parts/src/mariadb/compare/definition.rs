@@ -2,6 +2,8 @@
 //!
 //! The outline is the same in all versions of MariaDB. The details are compared only between equal versions.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest as _, Sha256};
 
 use super::table_name::{Names, TableFile};
@@ -32,11 +34,16 @@ pub(super) fn of_columns(session: &mut Session, file: &TableFile) -> Result<u64,
     checksum(session, &[columns(&this)])
 }
 
-/// Whether the server numbers a table's rows, or calls a function for a default. A replica gets the primary's time.
-pub(super) fn has_chosen_values(session: &mut Session, file: &TableFile) -> Result<bool, Error> {
+/// The name and default of each column whose values the server chooses itself, because it numbers the rows or calls a
+/// function. A replica gets the primary's time.
+pub(super) fn chosen_columns(session: &mut Session, file: &TableFile) -> Result<BTreeSet<String>, Error> {
     let query = columns(&Names::read(session, file)?.condition())
         + " AND (extra LIKE '%auto_increment%' OR column_default LIKE '%(%' AND column_default NOT LIKE 'current_timestamp%')";
-    Ok(!session.rows(&query)?.is_empty())
+    Ok(session
+        .rows(&query)?
+        .iter()
+        .map(|row| format!("{} {}", row.text("column_name"), row.text("column_default")))
+        .collect())
 }
 
 fn columns(this: &str) -> String {

@@ -10,7 +10,7 @@ use hastmon_sys::sync::lock;
 use super::catalog::Catalog;
 use super::change::{Cause, Change, Extent, Place};
 use super::table_name::TableFile;
-use super::{Comparison, Progress, Reading, SERVICE, changed, definition, journal, unlogged};
+use super::{Comparison, Progress, Reading, SERVICE, changed, definition, doubt, journal, unlogged};
 use crate::mariadb::client::{Error, Session};
 use crate::mariadb::instance::Instance;
 use crate::mariadb::proof::row::time_of_day;
@@ -134,11 +134,8 @@ impl Rounds {
                     }
                     return Ok(Compared::Different(change.damage(&name)));
                 }
-                // A large table has outlasted the round. A former primary has the rows that clients know, and after a
-                // crash only tables outside the promise are read.
-                let is_doubtful =
-                    |it: &Change| it.cursor.is_some() && it.place != Place::FormerPrimary && it.cause != Cause::Crash;
-                if catalog.pending.values().any(is_doubtful) {
+                // A large table has outlasted the round.
+                if catalog.pending.values().any(|change| change.cursor.is_some() && change.is_doubtful()) {
                     comparison.note_doubt()?;
                 }
             }
@@ -188,6 +185,10 @@ fn sample_all(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<
             let has_same_columns = known == Some(definition::of_columns(comparison.session, &file)?);
             change.extent = if has_same_columns { Extent::FirstRows } else { Extent::AllRows };
         }
+        if has_rows && change.extent == Extent::AllRows && change.cause == Cause::Structure {
+            change.has_chosen_values =
+                doubt::has_new_chosen_column(comparison.session, catalog.tables.get(&name), &file)?;
+        }
         change.is_sampled = true;
         if !has_rows || change.extent == Extent::FirstRows {
             catalog.settle(&name);
@@ -196,11 +197,14 @@ fn sample_all(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<
     Ok(None)
 }
 
-/// Goes on with the tables that are read whole. Those that keep a crashed copy from joining come first.
+/// Goes on with the tables that are read whole. Those that keep a crashed copy from joining come first, and then those that
+/// keep it from taking over.
 fn read_some(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<Option<Difference>, String> {
     let deadline = now() + READ_TIME;
     let mut names: Vec<String> = catalog.pending.keys().cloned().collect();
-    names.sort_by_key(|name| catalog.pending.get(name).map(|change| std::cmp::Reverse(change.cause)));
+    names.sort_by_key(|name| {
+        catalog.pending.get(name).map(|change| (change.cause != Cause::Crash, !change.is_doubtful()))
+    });
     for name in names {
         let Some(change) = catalog.pending.get_mut(&name) else { continue };
         let file = TableFile::named(&name);
@@ -222,17 +226,18 @@ fn read_some(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<O
 fn note_columns(instance: &Instance, session: &mut Session, catalog: &mut Catalog) -> Result<(), Error> {
     let deadline = now() + COLUMNS_TIME;
     let is_table = |name: &str| !name.ends_with('/');
-    let unknown = catalog.tables.iter().filter(|(name, entry)| entry.columns.is_none() && is_table(name));
+    let unknown = catalog.tables.iter().filter(|(name, entry)| entry.chosen.is_none() && is_table(name));
     let names: Vec<String> = unknown.map(|(name, _)| name.clone()).collect();
     for name in names {
         if catalog.pending.contains_key(&name) {
             continue;
         }
-        let columns = definition::of_columns(session, &TableFile::named(&name))?;
+        let file = TableFile::named(&name);
+        let (columns, chosen) = (definition::of_columns(session, &file)?, definition::chosen_columns(session, &file)?);
         if catalog.is_current(instance, &name)
             && let Some(entry) = catalog.tables.get_mut(&name)
         {
-            (entry.columns, catalog.is_unsaved) = (Some(columns), true);
+            (entry.columns, entry.chosen, catalog.is_unsaved) = (Some(columns), Some(chosen), true);
         }
         if now() >= deadline {
             break;
