@@ -86,6 +86,8 @@ pub struct ReplicaStatus {
     pub is_first_start: bool,
     /// With two voters: the node takes its peer to be off, so it may change the set alone.
     pub is_alone: bool,
+    /// The synchronous copy has been down since it last followed a primary, so it lets other members start first.
+    pub has_restarted: bool,
     /// An operator wants the copy cloned again, so it must leave the set.
     pub wants_rebuild: bool,
     /// The gate keeps the copy from its goal until an operator decides.

@@ -1,6 +1,6 @@
 //! The replicated data of one resource: sets the goal for this node's copy.
 //!
-//! `exchange.rs` handles the status that nodes send each other. `promotion.rs` and `member.rs` decide on a promotion.
+//! `exchange.rs` handles the status that nodes send each other. `promotion.rs`, `member.rs` and `outage.rs` decide on a promotion.
 //! On the primary, `lead.rs` commits changes of the in-sync set, and `membership.rs` chooses them. `commands.rs` handles
 //! operators' requests, `forcing.rs` their forced promotions, and `departure.rs` a shutdown. `own_floor.rs` records which
 //! writes were acknowledged, and `fuller.rs` lets a kept copy replace members that no client has written to.
@@ -24,6 +24,7 @@ mod last_writer;
 mod lead;
 pub mod member;
 mod membership;
+mod outage;
 mod own_floor;
 mod promotion;
 
@@ -68,8 +69,9 @@ pub(super) struct Replicas {
     last_leader: Option<(Instant, String)>,
     /// The primary that has not been heard since a pause, in which it may have taken any amount of writes.
     lost_in_pause: Option<String>,
-    /// When this node's copy was last found unfit for promotion.
+    /// When this node's copy was last found unfit for promotion, or last waited for the recovery of another member.
     barred_at: Instant,
+    outage: outage::Outage,
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
     forced: forcing::Forced,
@@ -292,7 +294,12 @@ impl Replicas {
 
     fn evidence(&self, facts: &Facts<'_>, goal: &Goal) -> Evidence {
         let (leader, set) = (self.leader(facts).map(|(_, status)| status), facts.in_sync.newest());
+        let is_down = self.report().is_some_and(|own| own.state == CopyState::Down);
         let is_spare = |(node, status): (&str, &ReplicaStatus)| {
+            // That copy waits for the start of this one, which therefore must not wait for its promotion.
+            if is_down && status.has_restarted {
+                return false;
+            }
             let takes_over = |it: &&Report| it.state.is_promotable() && it.doubt.is_none() && !it.sorts_differently;
             let report = status.report.as_ref().filter(takes_over);
             set.zip(report).is_some_and(|(set, report)| !set.is_retired && member::is_admitted(set, node, report))
@@ -467,7 +474,7 @@ impl Replicas {
         }
         self.check_at = Some(facts.now + if is_quiet { facts.settings.heartbeat_interval } else { TICK });
         let copy = self.copy_facts(facts);
-        if copy.bar.is_some() {
+        if self.awaits_recovery(facts) || copy.bar.is_some() {
             self.barred_at = facts.now;
         }
         let is_blocked = facts.role == Role::Secondary && (copy.bar.is_some() || self.has_better_copy_elsewhere(facts));

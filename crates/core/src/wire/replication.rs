@@ -48,6 +48,7 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("copy_disputed", status.is_disputed)
         .with_flag("copy_chosen", status.is_chosen)
         .with_flag("copy_fuller", status.is_fuller)
+        .with_flag("copy_restarted", status.has_restarted)
         .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild)
         .with_flag("sync_departing", status.is_departing)
@@ -92,6 +93,7 @@ fn status_without_files(list: &List) -> Option<Box<ReplicaStatus>> {
             is_disputed: list.flag("copy_disputed"),
             is_chosen: list.flag("copy_chosen"),
             is_fuller: list.flag("copy_fuller"),
+            has_restarted: list.flag("copy_restarted"),
             needs_operator: list.flag("copy_refused"),
             wants_rebuild: list.flag("copy_rebuild"),
             is_departing: list.flag("sync_departing"),

@@ -87,6 +87,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
         play: advice::restore_without_the_standby,
     },
     Recovery { name: "restored-standby", suits: has_one_database, play: advice::restore_the_standby },
+    Recovery { name: "early-standby", suits: has_one_database, play: advice::boot_the_standby_first },
     Recovery {
         name: "dying-switchover",
         suits: |run| run.is_pair() && has_one_database(run),

@@ -129,7 +129,7 @@ mod slow {
 
     #[test]
     fn mariadb_serves_the_copy_that_has_more() {
-        recover(Settings::new(PAIR, &["shop"]), CONTINUES, "withdrawn-takeover,restored-standby");
+        recover(Settings::new(PAIR, &["shop"]), CONTINUES, "withdrawn-takeover,restored-standby,early-standby");
     }
 
     #[test]

@@ -70,6 +70,7 @@ impl Replicas {
             is_alone: facts.peer.may_go_alone(facts.peer_vote, facts.has_fenced_peer),
             needs_operator: is_disputed
                 || self.report().and_then(|own| own.refused).is_some_and(Refusal::needs_operator),
+            has_restarted: self.has_restarted && self.lead.is_none() && facts.settings.is_synchronous(),
             wants_rebuild: self.rebuild.is_some(),
             is_departing: self.announces_departure(facts.now),
             cleared: self.cleared(facts),

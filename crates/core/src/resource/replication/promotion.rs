@@ -63,13 +63,16 @@ impl Replicas {
     /// unable to win. The target of a switchover does not wait.
     pub(in crate::resource) fn has_better_copy_elsewhere(&self, facts: &Facts<'_>) -> bool {
         let (me, heartbeat) = (Some(facts.me), facts.settings.heartbeat_interval);
-        if facts.reserved_for == me || facts.votes_for == me {
+        let head_start = facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
+        let is_new = facts.now < self.barred_at + head_start;
+        if facts.reserved_for == me {
             return false;
         }
-        let head_start = facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
-        if facts.now < self.barred_at + head_start
-            && (self.was_primary_elsewhere(facts) || self.may_lack_last_writes(facts))
-        {
+        // A standby that has booted first has voted for itself before it hears the old primary.
+        if facts.votes_for == me {
+            return is_new && !self.outage.has_led() && self.may_lack_last_writes(facts);
+        }
+        if is_new && (self.was_primary_elsewhere(facts) || self.may_lack_last_writes(facts)) {
             return true;
         }
         if self.awaits_last_writer(facts, head_start) {
@@ -93,7 +96,7 @@ impl Replicas {
     }
 
     /// Whether the copy on another node should be promoted before this one. Their files decide between equal copies.
-    fn is_better(&self, facts: &Facts<'_>, node: &str) -> bool {
+    pub(super) fn is_better(&self, facts: &Facts<'_>, node: &str) -> bool {
         let Some(status) = self.recent_status(facts, node) else { return false };
         if status.position().is_none() {
             return false;
@@ -119,16 +122,6 @@ impl Replicas {
         }
         let mut others = self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref());
         others.any(|other| other.ancestry.origin == Origin::OutsidePrimary && other.contains(own))
-    }
-
-    /// Whether another member is still starting after an outage of both, or has more. If this copy went first, the last
-    /// writes of that member would need an operator's decision (R10).
-    fn may_lack_last_writes(&self, facts: &Facts<'_>) -> bool {
-        let Some(set) = facts.valid_set().filter(|set| set.is_synchronous && self.has_restarted) else { return false };
-        self.recent_copies(facts).any(|(node, status)| {
-            let is_starting = matches!(status.state(), None | Some(CopyState::Down | CopyState::Preparing));
-            set.member_on(node).is_some() && (is_starting || self.is_better(facts, node))
-        })
     }
 
     pub(super) fn has_failed_disk(&self) -> bool {

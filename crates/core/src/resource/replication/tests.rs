@@ -2,6 +2,7 @@
 
 mod departure;
 mod max_lag;
+mod outage;
 mod unwritable;
 mod waits;
 
@@ -40,10 +41,13 @@ struct Store {
     is_down: bool,
     /// The server is starting, and reports no position.
     is_starting: bool,
+    /// The server is in its crash recovery.
+    is_recovering: bool,
     audit: hastmon_replica::Audit,
     /// Further fields of the reports.
     more: Report,
     wants_checkpoint: bool,
+    has_spare: bool,
 }
 
 struct Cluster {
@@ -126,6 +130,7 @@ impl Cluster {
                     self.stores[at].is_attached = matches!(order.goal, Goal::Follow { .. });
                 }
                 self.stores[at].wants_checkpoint = order.evidence.wants_checkpoint;
+                self.stores[at].has_spare = order.evidence.has_spare;
             }
         }
         let Store { goal, copy, database, offset, is_down, .. } = self.stores[at].clone();
@@ -133,6 +138,7 @@ impl Cluster {
         let state = match copy {
             None => CopyState::Empty,
             _ if is_down || goal == Goal::Stop => CopyState::Down,
+            _ if self.stores[at].is_recovering => CopyState::Preparing,
             _ if self.primary() == Some(at) => CopyState::Writable,
             _ if self.streams(at) => CopyState::Streaming,
             _ => CopyState::Standby,

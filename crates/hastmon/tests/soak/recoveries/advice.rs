@@ -221,6 +221,24 @@ pub(super) fn restore_the_standby(scene: &mut Scene, case: &mut Case) -> Result<
     if is_idle { cluster.clients.brake.during(start) } else { start() }
 }
 
+/// All hosts lose their power during a commit that has not reached the standby. That host boots first, and the primary next.
+pub(super) fn boot_the_standby_first(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, resource) = (scene.cluster, scene.resource(&[]));
+    let [old, new] = gather(scene, resource)?;
+    new.freeze();
+    pause(Duration::from_millis(400));
+    lose(cluster, case, &cluster.site.members().collect::<Vec<_>>());
+    cluster.power_on(new);
+    pause(BEYOND_LEASE * 3);
+    cluster.power_on(old);
+    require(cluster, "the two hosts hear each other", || {
+        let view = cluster.view(new.name);
+        view["nodes"].as_array().into_iter().flatten().any(|node| node["name"] == old.name && node["up"] == true)
+    })?;
+    cluster.mend();
+    need_no_command(scene)
+}
+
 /// The primary of a pair hangs, a switchover is requested on the standby, and the primary dies.
 pub(super) fn switch_over_from_a_dying_host(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
     let (cluster, resource) = (scene.cluster, scene.resource(&[]));
