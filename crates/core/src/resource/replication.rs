@@ -296,7 +296,7 @@ impl Replicas {
         let (leader, set) = (self.leader(facts).map(|(_, status)| status), facts.in_sync.newest());
         let is_down = self.report().is_some_and(|own| own.state == CopyState::Down);
         let is_spare = |(node, status): (&str, &ReplicaStatus)| {
-            // That copy waits for the start of this one, which therefore must not wait for its promotion.
+            // A restarted standby waits for this node's server to start. As a spare, it would make that server wait too.
             if is_down && status.has_restarted {
                 return false;
             }

@@ -40,7 +40,8 @@ impl Replicas {
         })
     }
 
-    /// Whether the head start of such a member begins anew: its host has just booted, or its server is recovering.
+    /// Whether this standby restarts its wait for another member: when it first hears that member start, and while the
+    /// member's server recovers, for up to [`RECOVERY_WAIT`]. Also updates [`Outage`].
     pub(super) fn awaits_recovery(&mut self, facts: &Facts<'_>) -> bool {
         if self.lead.is_some() || self.leader(facts).is_some() {
             self.outage = Outage { has_led: Some(self.lead.is_some()), member_started_at: None };

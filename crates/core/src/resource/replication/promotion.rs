@@ -68,7 +68,7 @@ impl Replicas {
         if facts.reserved_for == me {
             return false;
         }
-        // A standby that has booted first has voted for itself before it hears the old primary.
+        // A standby that boots first may vote for itself before it hears the old primary. It must still wait.
         if facts.votes_for == me {
             return is_new && !self.outage.has_led() && self.may_lack_last_writes(facts);
         }
