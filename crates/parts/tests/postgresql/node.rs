@@ -1,7 +1,6 @@
 //! A node with a real server on 127.0.0.1. The test takes the place of the daemon.
 
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -70,7 +69,7 @@ impl Node {
     pub(crate) fn empty(name: &'static str) -> Self {
         let home = tempfile::tempdir().unwrap();
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o1777)).unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = hastmon_testing::ports::reserve();
         let data = home.path().join("it's data");
         let part = part(&data, port, &[]);
         Self {

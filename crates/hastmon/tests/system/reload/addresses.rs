@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use hastmon_testing::ports;
+
 use super::*;
 use crate::hostile::client::{ask, framed, hello_of_b};
 use crate::hostile::closes_within;
@@ -32,18 +34,13 @@ fn assert_no_gap(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usiz
     })
 }
 
-/// A port that nobody listens on, on any address of this host.
-fn free_port() -> u16 {
-    TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap().local_addr().unwrap().port()
-}
-
 #[test]
 fn listen_address_moves_without_a_gap_also_to_the_wildcard_and_back() {
     // The heartbeat is longer than the test, so the session is still open at its end.
     let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
     let friends = (ResourceOnNode, "heartbeat_interval 60\nremote @b\nfriends @w");
     let voter = (Resource, "on b { remote none }");
-    let port = free_port();
+    let port = ports::reserve();
     let here = SocketAddrV4::new(lab.ip("a"), port);
     let elsewhere = SocketAddrV4::new(lab.ip("c"), PORT);
     let all = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
@@ -125,7 +122,7 @@ fn outbound_connections_use_the_current_listen_address() {
     comes_from(lab.ip("a"));
     for (listen, ip) in [
         (SocketAddrV4::new(lab.ip("c"), PORT).to_string(), lab.ip("c")),
-        (format!("tcp4://localhost:{}", free_port()), Ipv4Addr::LOCALHOST),
+        (format!("tcp4://localhost:{}", ports::reserve()), Ipv4Addr::LOCALHOST),
         (lab.listen_address("a").to_string(), lab.ip("a")),
     ] {
         lab.write_config(&config_text(&lab, &[remote, (Node, &format!("listen {listen}"))]));
