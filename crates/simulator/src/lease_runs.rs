@@ -449,6 +449,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (562_950_933_793_114, FaultMode::Replicated),
         // A frozen primary releases the lease, and is fenced before its last writes have arrived.
         (2_533_277_216_055_256, FaultMode::Fair),
+        // The primary of a pair loses its power while the standby's daemon stops, which delays that stop.
+        (2_533_275_230_886_107, FaultMode::Fair),
         // A fence begins just after the links are repaired.
         (386_829_448, FaultMode::Fair),
         // One of two hosts fences by its previous lease, because the other has missed the longer one.

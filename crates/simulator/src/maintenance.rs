@@ -219,6 +219,8 @@ impl Admin {
             world.run_for(self.cluster.heartbeat * 2);
             match operation {
                 Operation::Pause => world.apply(Fault::ResumeResource(*host)),
+                // A start has no effect while the old daemon is still stopping. A service manager would queue it.
+                Operation::Stop => world.apply(Fault::StartDaemon(*host)),
                 Operation::ChangeNodes => {
                     self.reload(world, *host, &world.kernel.host(*host).config.clone(), Fault::Hangup(*host))
                 }
