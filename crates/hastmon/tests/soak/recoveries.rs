@@ -676,7 +676,11 @@ fn require(cluster: &Cluster, what: &str, mut condition: impl FnMut() -> bool) -
 }
 
 fn succeed(cluster: &Cluster, host: &str, words: &str) -> Result<(), Finding> {
-    match cluster.order(host, words) {
+    require_success(cluster, host, words, cluster.order(host, words))
+}
+
+fn require_success(cluster: &Cluster, host: &str, words: &str, code: Option<i32>) -> Result<(), Finding> {
+    match code {
         Some(0) => Ok(()),
         Some(code) => Err((Check::NoRecovery, format!("`{words}` exits with {code} on {host}: {}", cluster.summary()))),
         None => Err((Check::CommandHangs, format!("`{words}` does not end on {host}"))),
