@@ -175,8 +175,12 @@ impl Remedy {
         text.contains(&format!("run on {node}: hastmonctl {}", self.words(resource)))
     }
 
+    fn confirmed_words(self, resource: &str) -> String {
+        self.words(resource).replacen(' ', " --yes ", 1)
+    }
+
     fn order(self, cluster: &Cluster, node: &str, resource: &str) -> Result<(), Finding> {
-        succeed(cluster, node, &self.words(resource).replacen(' ', " --yes ", 1))
+        succeed(cluster, node, &self.confirmed_words(resource))
     }
 }
 

@@ -47,10 +47,10 @@ impl Decision {
         let Self { node, resource, remedy, loser, counted } = *self;
         // The primary takes writes until the takeover has stopped it.
         if remedy == Remedy::Force {
-            let words = format!("takeover --yes {resource}");
+            let words = remedy.confirmed_words(resource);
             let command = cluster.begin(node, &words);
             let code = cluster.finish(&command, cluster.settings.limits.command);
-            // A primary without writes of clients gives way by itself, within a heartbeat of this advice. No row is excused.
+            // A primary without writes of clients gives way by itself, just after this advice appears. No row is excused.
             if counted == Some(0) && command.output().contains(&format!("it is stopping on {loser}")) {
                 return Ok(format!("advised: takeover {resource} on {node}, but {loser} has given way by itself"));
             }
