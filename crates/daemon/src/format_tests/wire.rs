@@ -1,4 +1,5 @@
 //! Messages between nodes and on the control socket. A sample is a name-value list, written as `{"NAME:TYPE": VALUE}`.
+//! The types `list` (an encoded list) and `json` (a string) are written out, so that they may gain fields too.
 //! The binary encoding of such lists and the signatures of protocol 0 are pinned by the core's `recorded_traffic` test.
 
 use std::error::Error;
@@ -36,6 +37,8 @@ fn to_list(sample: &Value) -> List {
         (name, "u64") => list.with_u64(name, typed(value)),
         (name, "u8s") => list.with_u8s(name, &typed::<Vec<u8>>(value)),
         (name, "u64s") => list.with_u64s(name, &typed::<Vec<u64>>(value)),
+        (name, "list") => list.with_u8s(name, &to_list(value).encode()),
+        (name, "json") => list.with_str(name, &value.to_string()),
         _ => panic!("unknown type in {key}"),
     })
 }
@@ -43,6 +46,12 @@ fn to_list(sample: &Value) -> List {
 fn to_sample(list: &List) -> Value {
     let field = |(name, value): (&str, &nv::Value)| {
         let (kind, value) = match value {
+            nv::Value::Str(text) if name.starts_with("findings") => {
+                ("json", serde_json::from_str(text.as_str()).unwrap())
+            }
+            nv::Value::U8s(bytes) if name == "files" && list.flag("replicated") => {
+                ("list", to_sample(&List::decode(bytes).unwrap()))
+            }
             nv::Value::Str(text) => ("str", json!(text.as_str())),
             nv::Value::U8(number) => ("u8", json!(number)),
             nv::Value::I16(number) => ("i16", json!(number)),
@@ -90,22 +99,22 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
     })
 }
 
-/// The fields that carried a problem only for reports. While releases are mixed, a report has the first problem only.
-fn is_replaced_by_findings(field: &str) -> bool {
-    let name = field.trim_start_matches("is_public_");
-    let lists = ["around", "brief", "trouble", "is_effect", "is_grave", "awaits_init", "of_"];
-    name == "next_start:str" || name.contains('.') && lists.iter().any(|list| name.starts_with(list))
-}
+/// The fields that 1.0.0-rc.3 sends only for 1.0.0-rc.2.
+const DROPPED: &[&str] = &[
+    "asks_holder:u8",
+    "reads_notice:u8",
+    "sync_clears:u8",
+    "trouble0.0:str",
+    "is_public_trouble0.0:u8",
+    "public_trouble0.0:str",
+    "is_grave0.0:u8",
+];
 
 #[test]
 fn released_messages_are_read_and_written() {
     assert_rewritten("wire.txt", |name, old| {
         let new = rewrite(name, &to_list(old)).map_err(|error| error.to_string())?;
-        let mut new = with_dropped(to_sample(&new), old, &["sync_forced_ms:u64"]);
-        for (field, value) in old.as_object().unwrap().iter().filter(|(field, _)| is_replaced_by_findings(field)) {
-            new[field] = value.clone();
-        }
-        Ok(new)
+        Ok(with_dropped(to_sample(&new), old, DROPPED))
     });
 }
 
@@ -113,36 +122,11 @@ fn released_messages_are_read_and_written() {
 #[test]
 fn status_json_has_the_released_keys_and_values() {
     let replies: Vec<_> = samples("wire.txt").into_iter().filter(|(name, _)| name == "status_reply").collect();
-    assert_rewritten("status_json.txt", |number, old| {
+    assert_rewritten("status_json.txt", |number, _| {
         let (_, reply) = &replies[number.parse::<usize>().unwrap()];
         match StatusReply::decode(&to_list(reply)) {
-            Ok(Reply::Entries(entries)) => {
-                Ok(with_first_trouble_only(hastmon_host::cluster::status::json(&entries), old))
-            }
+            Ok(Reply::Entries(entries)) => Ok(hastmon_host::cluster::status::json(&entries)),
             other => Err(format!("{other:?}")),
         }
     });
-}
-
-/// Of an earlier release, only the first problem is read. Checks it, and then takes the rest from `old`.
-fn with_first_trouble_only(mut new: Value, old: &Value) -> Value {
-    match (&mut new, old) {
-        (Value::Object(new), Value::Object(old)) => {
-            for (key, new) in new.iter_mut().filter(|(key, _)| old.contains_key(*key)) {
-                let old = &old[key];
-                if key == "troubles" && !old[0].is_null() {
-                    assert!(new[0]["text"].as_str().unwrap().starts_with(old[0]["text"].as_str().unwrap()), "{new}");
-                    assert_eq!(new[0]["grave"], old[0]["grave"]);
-                    *new = old.clone();
-                } else {
-                    *new = with_first_trouble_only(new.take(), old);
-                }
-            }
-        }
-        (Value::Array(new), Value::Array(old)) => {
-            new.iter_mut().zip(old).for_each(|(new, old)| *new = with_first_trouble_only(new.take(), old));
-        }
-        _ => {}
-    }
-    new
 }

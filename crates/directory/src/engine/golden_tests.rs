@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write as _;
 
 use hastmon_config::directory::DirectoryOptions;
-use hastmon_testing::golden::{assert_kept, assert_rewritten};
+use hastmon_testing::golden::{assert_kept, assert_rewritten, with_dropped};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -126,33 +126,11 @@ fn rewrite_redo(old: &Value) -> Result<Value, String> {
     Ok(serde_json::from_str(json).unwrap())
 }
 
-/// Whether a sample is a message of a protocol that copied or recovered files one by one.
-fn is_retired(name: &str, sample: &Value) -> bool {
-    let has_request =
-        ["List", "Fetch", "Rsync", "Verify", "Put", "Restore"].iter().any(|request| sample.get(request).is_some());
-    matches!(name, "changes" | "answer") || (name == "request" && (has_request || sample == "Changes"))
-}
-
-/// Copies the member `has_moment` of each record from `old` to `new`. The migration of the index makes it needless.
-fn restore_dropped_member(new: &mut Value, old: &Value) {
-    for (name, member) in old.as_object().into_iter().flatten() {
-        match new.get_mut(name) {
-            Some(inner) => restore_dropped_member(inner, member),
-            None if name == "has_moment" => new[name] = member.clone(),
-            None => {}
-        }
-    }
-}
-
 #[test]
 fn released_messages_are_read_and_written() {
     assert_eq!(super::wire::SERVICE, "directory");
     assert_rewritten("directory.txt", |name, old| {
-        let mut new = match name {
-            _ if is_retired(name, old) => {
-                assert!(rewrite::<Request>(old).is_err(), "{old}");
-                old.clone()
-            }
+        let new = match name {
             "request" => rewrite::<Request>(old)?,
             "hello" => rewrite::<Hello>(old)?,
             "frame" => rewrite::<Frame>(old)?,
@@ -160,7 +138,7 @@ fn released_messages_are_read_and_written() {
             "redo" => rewrite_redo(old)?,
             _ => return Err("unknown kind of sample".to_owned()),
         };
-        restore_dropped_member(&mut new, old);
-        Ok(new)
+        // The migration of the index makes `has_moment` needless.
+        Ok(with_dropped(new, old, &["has_moment"]))
     });
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::ErrorKind;
 
-use hastmon_testing::golden::assert_rewritten;
+use hastmon_testing::golden::{assert_rewritten, with_dropped};
 use serde_json::{from_str, from_value, json};
 
 use super::compare::catalog::Catalog;
@@ -25,7 +25,9 @@ fn released_records_and_messages_are_read_and_written() {
             // An entry of `pending` is also the form of a row in the journal.
             "catalog" => from_value::<Catalog>(old.clone()).ok().map(|catalog| json!(catalog)),
             "status" => from_value::<Status>(old.clone()).ok().map(|status| json!(status)),
-            "order" => from_value::<Order>(old.clone()).ok().map(|order| json!(order)),
+            "order" => from_value::<Order>(old.clone())
+                .ok()
+                .map(|order| with_dropped(json!(order), old, &["compares_definitions"])),
             "range" => from_value::<Range>(old.clone()).ok().map(|range| json!(range)),
             // The keys of the sums are numbers, which only the parser of text reads.
             "digest" => from_str::<Result<Option<Digest>, String>>(&old.to_string()).ok().map(|digest| json!(digest)),

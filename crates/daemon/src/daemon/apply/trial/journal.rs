@@ -79,10 +79,12 @@ mod tests {
             let text = fs::read_to_string(path).unwrap();
             let (header, files) = text.split_once('\n').unwrap();
             let mut new = serde_json::json!([serde_json::from_str::<serde_json::Value>(header).unwrap(), files]);
-            // All samples have the nodes a, b and w, of which w kept no record.
-            let nodes = &mut new[0]["record"]["terms"]["nodes"];
-            assert_eq!(*nodes, serde_json::json!(["a", "b"]));
-            nodes.as_array_mut().unwrap().push("w".into());
+            // The samples with `earlier` have the nodes a, b and w, of which w kept no record.
+            if old.pointer("/0/record/terms/earlier").is_some() {
+                let nodes = &mut new[0]["record"]["terms"]["nodes"];
+                assert_eq!(*nodes, serde_json::json!(["a", "b"]));
+                nodes.as_array_mut().unwrap().push("w".into());
+            }
             Ok(hastmon_testing::golden::with_dropped(new, old, &["earlier", "problem"]))
         });
     }
