@@ -11,13 +11,14 @@ use hastmon_host::alert::delivery::TestResults;
 use hastmon_host::cluster::apply;
 use hastmon_host::cluster::call::CallError;
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
+use hastmon_host::cluster::images::{self, ImageCall, ImageReply};
 use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::cluster::view::ClusterView;
 use hastmon_host::history;
 use hastmon_host::route::reach::Attempt;
 use hastmon_left_behind as left_behind;
 use hastmon_parts::unit::timers::LastRuns;
-use hastmon_testing::golden::{assert_rewritten, with_dropped};
+use hastmon_testing::golden::{assert_kept, assert_rewritten, with_dropped};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -126,5 +127,25 @@ fn replicated_parts_have_exactly_the_released_json() {
     }
     for json in ["{}", r#"{"Unknown":{"path":"/a","options":[]}}"#, r#"{"Redis":{"options":[]}}"#] {
         assert!(serde_json::from_str::<Part>(json).is_err(), "{json}");
+    }
+}
+
+#[test]
+fn image_call_of_9f09a7a0_keeps_its_fields() {
+    assert_eq!(images::OP, "images");
+    for kind in ["null", r#""refresh""#, r#""upgrade""#, r#""confirmed_upgrade""#] {
+        let old = format!(r#"{{"id":41,"kind":{kind},"part":"compose /srv/shop"}}"#);
+        assert_kept(&old, &serde_json::json!(serde_json::from_str::<ImageCall>(&old).unwrap()));
+    }
+    for answer in [
+        "null",
+        r#""waiting""#,
+        r#"{"copying":"text"}"#,
+        r#"{"done":["shop/web"]}"#,
+        r#"{"risky":"why"}"#,
+        r#"{"refused":"why"}"#,
+    ] {
+        let old = format!(r#"{{"last_node":"a","answer":{answer}}}"#);
+        assert_kept(&old, &serde_json::json!(serde_json::from_str::<ImageReply>(&old).unwrap()));
     }
 }

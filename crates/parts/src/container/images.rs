@@ -10,6 +10,8 @@ mod catalog;
 mod client;
 mod decide;
 mod goal;
+#[cfg(test)]
+mod golden_tests;
 mod image;
 mod keeper;
 mod kept;

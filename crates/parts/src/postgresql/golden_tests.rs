@@ -5,6 +5,7 @@ use std::fs;
 use hastmon_replica::{CopyId, Member, Upstream};
 use tempfile::TempDir;
 
+use super::archive::inherited;
 use super::cluster::conninfo;
 use super::directory::Directory;
 use super::hold::Hold;
@@ -14,13 +15,13 @@ use super::origin::LastRole;
 use super::rebuild::Mark;
 use super::settings::{self, Replication, Source};
 use super::side::{Entry, Found};
-use super::{control, files, limits};
+use super::{control, files, limits, sorting};
 
 const NAMES: &str = "cluster.conf detach.conf detached kept limits links mounted pg_hba.rejected pgpass postgresql.conf \
     private.pid private_hba.conf promoted promoting rebuild.done rebuild.lock rebuild.log rebuild.log.1 rebuilding \
     rebuilt replication.conf restore restore.command restore.input restore.sh restore.suspended saved server.input \
     server.log server.log.1 slots slots.conf slots.problem unarchived unarchived.lock unarchived.partial upgrade.user \
-    hold setting.test start.test upgrade.target";
+    hold setting.test start.test upgrade.target room.conf listen.conf commit.conf unarchived.from sorting";
 const REBUILD: &str =
     "rewind 7724892681913864333 b208638ee852060d b\nsaving unacknowledged 2 8388856 10043490 1798591735\n";
 const MAIN: &str = "\
@@ -137,4 +138,16 @@ fn settings_are_written_as_released() {
     }
     assert_eq!(Source::read(&instance), Ok(source));
     assert!(limits::arguments(&vec![("max_connections", 100)]).eq(["--max_connections=100"]));
+}
+
+#[test]
+fn marks_of_9f09a7a0_keep_their_meaning() {
+    let (_root, instance) = node();
+    fs::write(instance.side.join("unarchived.from"), "16777216\n").unwrap();
+    assert_eq!(inherited::recorded(&instance), Some(16_777_216));
+
+    fs::write(instance.side.join("sorting"), "differs\n").unwrap();
+    assert!(sorting::differs(&instance, false, None));
+    assert!(!sorting::differs(&instance, true, None));
+    assert_eq!(files::text(&instance.side.join("sorting")), "promoted\n");
 }

@@ -324,4 +324,12 @@ mod tests {
         assert!(changes.stream.periods.len() <= MAX_PERIODS);
         assert_eq!([0, 99_000].map(|after| since(&changes, after, 100_000)), [(1000, true), (10, true)]);
     }
+
+    #[test]
+    fn file_of_9f09a7a0_keeps_its_fields() {
+        let old = r#"{"id":7,"begin":100,"end":340,"periods":[],
+            "unsent":{"count":2,"epoch":[1,2,3],"is_final":true,"times":[900,905]},
+            "earlier":[{"id":6,"begin":0,"end":100,"periods":[]}]}"#;
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Stream>(old).unwrap()));
+    }
 }

@@ -317,4 +317,14 @@ mod tests {
         assert_eq!(last_errors("redis-server: not found\n").unwrap(), "redis-server: not found");
         assert_eq!(last_errors("\n"), None);
     }
+
+    #[test]
+    fn observation_of_9f09a7a0_keeps_its_fields() {
+        let old = r#"{"at":{"secs":9,"nanos":5},"report":{"state":"streaming"},"has_spare":true,"stall":"why",
+            "stalled_at":{"secs":8,"nanos":5},"may_be_busy":true,"primary_limits":[1000,2000]}"#;
+        hastmon_testing::golden::assert_kept(
+            old,
+            &serde_json::json!(serde_json::from_str::<Observation>(old).unwrap()),
+        );
+    }
 }

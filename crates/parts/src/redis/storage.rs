@@ -303,4 +303,11 @@ mod tests {
         file.set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();
         assert_eq!(storage.unshared_keys(), None);
     }
+
+    #[test]
+    fn file_of_9f09a7a0_keeps_its_fields() {
+        let old = r#"{"user":["redis",105,109,[110]],"snapshot":"/d/dump.rdb","log":"/d/appendonly.aof",
+            "log_directory":"/d/appendonlydir","has_log":true,"saves_at_exit":true}"#;
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Storage>(old).unwrap()));
+    }
 }

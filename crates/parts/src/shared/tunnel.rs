@@ -174,3 +174,20 @@ fn connect_anonymously(account: &Account, socket: &std::path::Path) -> io::Resul
 fn connect_anonymously(account: &Account, socket: &std::path::Path) -> io::Result<UnixStream> {
     account.act(|| Ok(files::connect(socket))).map_err(io::Error::other)?
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_of_9f09a7a0_are_used_again() {
+        let (directory, port) = (tempfile::tempdir().unwrap(), hastmon_testing::ports::reserve());
+        let (path, old) = (directory.path().join("tunnel-ports"), format!(r#"{{"b":{port},"c":40001}}"#));
+        std::fs::write(&path, &old).unwrap();
+        let caller: Caller = Arc::new(|| Err("no server runs".to_owned()));
+        let (channel, ports_file) = (Channel::default(), directory.path().join(PORTS));
+        let mut tunnels = Tunnels { channel, ports_file, caller, entrances: BTreeMap::new(), has_own_tls: false };
+        assert_eq!(tunnels.open("b").unwrap(), port);
+        assert_eq!(std::fs::read_to_string(path).unwrap(), old);
+    }
+}

@@ -7,6 +7,7 @@ use hastmon_testing::golden::assert_kept;
 use super::model::Service;
 use super::phases::Phases;
 use super::record::{Fact, Record};
+use super::stops::Stops;
 
 #[test]
 fn facts_keep_their_paths() {
@@ -22,6 +23,9 @@ fn facts_keep_their_paths() {
         (Fact::Stops, "stops"),
         (Fact::Phases, "phases"),
         (Fact::RetriesUntil, "retries-until"),
+        (Fact::LauncherOutput, "launcher.log"),
+        (Fact::Stopping, "stopping"),
+        (Fact::Rehearsal, "rehearsal.json"),
     ] {
         assert_eq!(Record::new("web", "/srv/shop").path(fact), directory.join(name));
     }
@@ -46,4 +50,16 @@ fn dependencies_keep_their_fields() {
 fn phases_keep_their_names() {
     let old = r#"{"1a 10:00":"Waiting","2b 10:01":{"Starting":{"secs":9,"nanos":5}},"3c 10:02":"Established"}"#;
     assert_kept(old, &serde_json::json!(serde_json::from_str::<Phases>(old).unwrap()));
+}
+
+#[test]
+fn phases_of_9f09a7a0_keep_their_names() {
+    let old = r#"{"1a 10:00":"Launched","2b 10:01":{"Retried":{"secs":9,"nanos":5}},"3c 10:02":"Passed"}"#;
+    assert_kept(old, &serde_json::json!(serde_json::from_str::<Phases>(old).unwrap()));
+}
+
+#[test]
+fn stops_keep_their_fields() {
+    let old = r#"{"since":"1798591735.000000005","services":{"db":{"secs":9,"nanos":5}}}"#;
+    assert_kept(old, &serde_json::json!(serde_json::from_str::<Stops>(old).unwrap()));
 }

@@ -139,4 +139,11 @@ mod tests {
         let old = r#"{"root":[8,1,4711],"shares_network":true,"began":{"secs":9,"nanos":5}}"#;
         hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Run>(old).unwrap()));
     }
+
+    #[test]
+    fn note_of_9f09a7a0_keeps_its_cards() {
+        let old = r#"{"root":null,"shares_network":false,"began":{"secs":9,"nanos":5},
+            "cards":[{"outside":"eth1","inside":"eth0"}]}"#;
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Run>(old).unwrap()));
+    }
 }

@@ -365,4 +365,10 @@ mod tests {
         let changed = changed_rows(&BTreeMap::new(), &tables);
         assert_eq!(root(11, 500, 0).extent(&root(10, 500, 0), &["root".to_owned()], &changed), Some(Extent::FirstRows));
     }
+
+    #[test]
+    fn counters_of_9f09a7a0_keep_their_fields() {
+        let old = r#"{"accounts":{"root":{"rows":10,"bytes":500,"rollbacks":1,"open":2}},"changed":{"shop/orders":7}}"#;
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Counters>(old).unwrap()));
+    }
 }

@@ -283,3 +283,10 @@ fn log_of_a_replica_that_is_promoted_during_a_rewrite_counts_only_if_it_has_chan
         assert_eq!(History::open(node.0.path()).record.is_complete, generation == 4);
     }
 }
+
+#[test]
+fn record_of_9f09a7a0_keeps_its_evictions() {
+    let (node, record) = (Node::new(), r#"{"evictions":3}"#);
+    fs::write(node.0.path().join("redis-lineage"), record).unwrap();
+    hastmon_testing::golden::assert_kept(record, &serde_json::json!(History::open(node.0.path()).record));
+}
