@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # The functions that the release check and the extended steps share. The caller defines a function step_NAME for each of its steps.
-export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM} HASTMON_TEST_SEED=${HASTMON_TEST_SEED:-$RANDOM} HASTMON_TEST_STRICT=1
+
+# The fuzzer would replace the seed 0 with a random one.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM} HASTMON_TEST_SEED=${HASTMON_TEST_SEED:-$((RANDOM + 1))} HASTMON_TEST_STRICT=1
 built=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 musl=$(uname -m)-unknown-linux-musl
 
@@ -11,7 +13,8 @@ export HASTMON_TEST_PROGRAMS=$HASTMON_BIN
 # The output that a run prints later.
 results=$(mktemp -d)
 trap 'rm -rf "$results"' EXIT
-echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"
+
+seeds() { echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"; }
 
 # A failure ends the whole run, because the steps would test outdated programs.
 build_package() {
@@ -31,11 +34,12 @@ optimised() { cargo "$1" --locked --profile simulation -p hastmon-simulator -p h
 build_searches() { optimised build --bin hastmon-simulator --test in_sync_model --test only_copy_model; }
 models() { optimised test "$@" -- --ignored --test-threads=1; }
 
-simulate() { # HOURS OPTION...
-    local command=("$built/simulation/hastmon-simulator" --seed $((RANDOM << 15 | RANDOM)) --hours "$@")
-    echo "${command[*]##*/}"
-    "${command[@]}"
+simulate() { # OPTION...
+    echo "hastmon-simulator $*"
+    "$built/simulation/hastmon-simulator" "$@"
 }
+# The higher bits of a seed select the simulator's options.
+new_simulator_seed() { echo $((RANDOM << 15 | RANDOM)); }
 # shellcheck disable=SC2034 # The callers use it.
 simulator_modes=("" --replicated "--pair --replicated" --pair "--replicated --operations" "--replicated --recoveries" --operations --fair --mixed
     "--pair --replicated --recoveries" --slow-starts --proxy "--replicated --slow-starts" "--replicated --unloadable" "--fair --operations" "--fair --replicated --operations")
@@ -57,18 +61,28 @@ check_steps() { # ALL_STEPS STEP...
     done
 }
 
-# A step ends at its first failure, and the next one still runs.
+# A step ends at its first failure. Do not call this in a condition, because bash would then ignore -e within the step.
+run_step() { # STEP
+    printf '\n== %s (after %s min) %s\n' "$1" "$(clock $SECONDS)" "$(seeds)"
+    (set -e && "step_$1")
+}
+
+# Runs a step, and adds its result to the summary.
+step_runner=time_step
+time_step() { # STEP
+    local began=$SECONDS code
+    run_step "$1"
+    code=$?
+    echo "$(clock $((SECONDS - began))) min  $1$([ $code = 0 ] || echo ': FAILED')" >>"$results/summary"
+}
+
+# After a failed step, the next one still runs.
 run_in_turn() { # STEP...
-    local step began code
-    # Bash would ignore -e within a step that stood in a condition.
+    local step
     set +e
-    for step; do
-        printf '\n== %s (after %s min)\n' "$step" "$(clock $SECONDS)"
-        began=$SECONDS
-        (set -e && "step_$step")
-        code=$?
-        echo "$(clock $((SECONDS - began))) min  $step$([ $code = 0 ] || echo ': FAILED')" >>"$results/summary"
-    done
+    # Bash would go on if the step caught Ctrl-C and exited.
+    trap 'exit 130' INT
+    for step; do "$step_runner" "$step"; done
 }
 
 # Runs two lists of steps at once. The output of the second appears when both have ended.
@@ -84,8 +98,8 @@ run_both() { # STEPS STEPS
 }
 
 # Prints the time of each step, and fails if one has failed.
-report_steps() {
+report_steps() { # MESSAGE_OF_SUCCESS
     printf '\n%s\n%s min  in all\n' "$(cat "$results/summary")" "$(clock $SECONDS)"
-    ! grep -q FAILED "$results/summary" || { echo "FAILED: see above." && exit 1; }
-    echo "All steps have passed."
+    ! grep -q ': FAILED$' "$results/summary" || { echo "FAILED: see above." && exit 1; }
+    echo "$1"
 }
