@@ -469,6 +469,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (281_475_587_294_133, FaultMode::Replicated),
         // One of two hosts returns from a mistaken takeover, while the primary's lease still rests on its pin.
         (27_021_597_764_222_986, FaultMode::Replicated),
+        // A restarted standby's takeover is withdrawn, and the old primary returns with further commits.
+        (9_007_199_337_619_069, FaultMode::Replicated),
     ] {
         assert_eq!(run_one(seed, mode, None, TraceLevel::Off).1.violations, [""; 0], "seed {seed}");
     }

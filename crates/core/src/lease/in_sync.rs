@@ -86,6 +86,12 @@ impl OwnFloor {
         Self { epoch, until: Position::END, ..self }
     }
 
+    /// Whether every write of a client to the copy counts as acknowledged: the whole copy is kept, or its node has missed
+    /// the promotion of a [restarted](Breaks::restarted) member.
+    pub const fn covers_all_writes(self) -> bool {
+        self.until.offset == Position::END.offset
+    }
+
     /// Whether an operator has chosen other data.
     pub const fn is_given_up(self) -> bool {
         matches!(self.epoch, Self::OVERRULED | Self::BEFORE_RESTORE)
@@ -153,7 +159,7 @@ impl InSyncSet {
         let missed = |of: fn(Breaks) -> u64| Some(of(next.breaks)).filter(|at| *at > of(self.breaks));
         // A takeover before the restore may have left writes behind that the restored host never had.
         let precedes_restore = |at| (self.epoch..self.epoch.saturating_add(FORCED_EPOCH_JUMP / 2)).contains(&at);
-        let is_kept = |floor: OwnFloor| floor.until == Position::END || self.has_unshared_takeover();
+        let is_kept = |floor: OwnFloor| floor.covers_all_writes() || self.has_unshared_takeover();
         Some(if missed(|it| it.restored).is_some_and(precedes_restore) && !is_kept(before) && !is_member(next) {
             OwnFloor { epoch: OwnFloor::BEFORE_RESTORE, ..floor.disputed() }
         } else if missed(|it| it.chosen) >= Some(self.epoch) && is_kept(floor) && !is_member(next) {

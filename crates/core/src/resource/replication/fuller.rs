@@ -1,6 +1,7 @@
 //! Lets a kept copy replace the members of the in-sync set, if clients have written to it and not to them (R16). That
-//! happens after a takeover that was withdrawn, or whose service never worked. The kept copy wins a regular election, so
-//! nothing is forced. Also compares two diverged copies for the advice to an operator.
+//! happens after a takeover that was withdrawn or whose service never worked, and after the promotion of a restarted
+//! standby. The kept copy wins a regular election, so nothing is forced. Also compares two diverged copies for the advice
+//! to an operator.
 
 use alloc::format;
 use alloc::string::String;
@@ -84,10 +85,13 @@ impl Replicas {
     pub(super) fn is_kept(&self, facts: &Facts<'_>, node: &str) -> bool {
         let theirs = self.recent_status(facts, node).and_then(|status| status.set.as_ref());
         let record = if node == facts.me { facts.in_sync.newest() } else { theirs };
-        record.is_some_and(|set| set.keeps_whole_copy() || set.has_unshared_takeover()) && !is_given_up(record) && {
-            let member_facts = self.member_facts(facts);
-            member_facts.is_set_apart(node) || member_facts.rival_takeover().is_some()
+        let covers_all_writes = record.and_then(|set| set.own_floor).is_some_and(OwnFloor::covers_all_writes);
+        let is_protected = covers_all_writes || record.is_some_and(InSyncSet::has_unshared_takeover);
+        if !is_protected || is_given_up(record) {
+            return false;
         }
+        let is_outsider = facts.valid_set().is_some_and(|set| set.member_on(node).is_none());
+        (covers_all_writes && is_outsider) || self.member_facts(facts).rival_takeover().is_some()
     }
 
     fn own_copies(&self, facts: &Facts<'_>) -> ReplicaStatus {

@@ -27,7 +27,7 @@ impl Replicas {
         if self.lead.is_some() && set.is_provisional() {
             return Some(OwnFloor { copy, epoch, until: Position::END });
         }
-        let earlier = set.own_floor.filter(|floor| floor.copy == copy && floor.until.offset != u64::MAX);
+        let earlier = set.own_floor.filter(|floor| floor.copy == copy && !floor.covers_all_writes());
         let offset = earlier.map_or(0, |floor| floor.until.offset).max(reached).min(position.offset);
         Some(OwnFloor { copy, epoch, until: Position { offset, ..position } })
     }

@@ -1,4 +1,7 @@
-//! Tests that the old primary starts first after a power loss of all hosts, so that its last commits need no decision.
+//! Tests of which copy serves after an outage. After a power loss of all hosts, the old primary starts first, so that its
+//! last commits need no decision.
+
+use hastmon_replica::ClientWrites;
 
 use super::*;
 
@@ -56,4 +59,39 @@ fn old_primary_does_not_wait_for_the_recovery_of_a_standby() {
     (cluster.stores[A].is_down, cluster.stores[B].is_down, cluster.stores[B].is_recovering) = (false, false, true);
     cluster.run(15_000);
     assert_eq!(cluster.primary(), Some(A));
+}
+
+#[test]
+fn old_primary_with_further_commits_replaces_a_stopped_successor_unless_clients_have_written_there() {
+    for (writes_on_b, expected) in [(0, A), (1, B)] {
+        let mut cluster = Cluster::starting("witness", DATABASE, A);
+        for store in &mut cluster.stores {
+            store.more.ancestry.branches.push(Branch { generation: 0, begin: 0, id: None });
+        }
+        assert!(cluster.run(15_000));
+        [A, B, C].into_iter().for_each(|at| cluster.power_off(at));
+        let fork = cluster.stores[B].offset;
+        cluster.stores[A].offset += 3;
+        [B, C].into_iter().for_each(|at| cluster.boot(at));
+        cluster.run(1000);
+        cluster.stores[B].is_down = false;
+        assert!(cluster.run(30_000));
+        cluster.stores[B].more.ancestry.branches.push(Branch { generation: 1, begin: fork, id: None });
+        cluster.net.set_role(B, Role::Init);
+        cluster.run(5000);
+        for (at, count) in [(A, 3), (B, writes_on_b)] {
+            let until = Position { generation: 0, offset: cluster.stores[at].offset };
+            let writes = ClientWrites { after: fork, until, count, is_complete: true, ..ClientWrites::default() };
+            cluster.stores[at].more.client_writes = Some(writes);
+        }
+        cluster.boot(A);
+        cluster.run(1000);
+        cluster.stores[A].is_down = false;
+        cluster.run(5000);
+        let starts_on_b = cluster.net.calls(B, Hook::Start);
+        cluster.net.set_role(B, Role::Secondary);
+        cluster.run(15_000);
+        assert_eq!(cluster.primary(), Some(expected), "{:?}", cluster.net.events(A));
+        assert_eq!(cluster.net.calls(B, Hook::Start) > starts_on_b, expected == B);
+    }
 }
