@@ -471,6 +471,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (27_021_597_764_222_986, FaultMode::Replicated),
         // A restarted standby's takeover is withdrawn, and the old primary returns with further commits.
         (9_007_199_337_619_069, FaultMode::Replicated),
+        // The primary reboots during a pause, and gives its role up at the resume. `failback` is off.
+        (2_533_275_370_101_295, FaultMode::Fair),
     ] {
         assert_eq!(run_one(seed, mode, None, TraceLevel::Off).1.violations, [""; 0], "seed {seed}");
     }

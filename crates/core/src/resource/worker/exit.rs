@@ -191,14 +191,28 @@ impl Supervisor {
         {
             self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
         }
-        let assigned = self.since.as_ref().map(|(_, reason)| reason.clone());
         let is_declined = matches!(why, GiveUpReason::Declined { .. });
         let tries_again = is_declined || matches!(why, GiveUpReason::Ineligible(_));
-        let assigned = assigned.filter(|reason| tries_again && !reason.is_takeover());
+        let assigned = if tries_again { self.reason_to_take_back() } else { None };
         self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
         assigned.into_iter().for_each(|reason| self.defer_primary(cx.now, reason));
         if is_declined {
             self.start_slot.defer_until(cx.now + YIELD_RETRY_DELAY);
+        }
+    }
+
+    /// Why this primary would take its role back from another node. That interrupts the service, so an operator or the
+    /// configuration must have requested the role.
+    fn reason_to_take_back(&self) -> Option<RoleReason> {
+        match &self.since.as_ref()?.1 {
+            // The previous daemon may have got the role by a failover or a switchover.
+            RoleReason::Paused | RoleReason::RunsOn | RoleReason::Kept => {
+                let has_failback = self.settings.role_on_start == Role::Primary;
+                // Without `auto_takeover`, no other node would start the resource.
+                (has_failback || !self.settings.auto_takeover).then_some(RoleReason::Kept)
+            }
+            reason if reason.is_takeover() => None,
+            reason => Some(reason.clone()),
         }
     }
 

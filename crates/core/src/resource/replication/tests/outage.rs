@@ -95,3 +95,36 @@ fn old_primary_with_further_commits_replaces_a_stopped_successor_unless_clients_
         assert_eq!(cluster.net.calls(B, Hook::Start) > starts_on_b, expected == B);
     }
 }
+
+#[test]
+fn primary_that_was_rebooted_during_a_pause_takes_the_resource_back_only_with_failback() {
+    for (failback, expected) in [("off", B), ("on", A)] {
+        let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nnodes a b\nfailback {failback}"));
+        let resources = Vec::from([RESOURCE.to_string()]);
+        cluster.net.control(A, &Request::Pause { resources: resources.clone(), by: "root".into(), span: None });
+        cluster.run(5000);
+        cluster.power_off(A);
+        cluster.run(30_000);
+        cluster.boot(A);
+        cluster.run(5000);
+        cluster.net.control(A, &Request::Resume { resources });
+        cluster.run(15_000);
+        assert_eq!(cluster.primary(), Some(B), "{:?}", cluster.net.events(A));
+        cluster.stores[A].is_down = false;
+        assert!(cluster.run(30_000));
+        assert_eq!((cluster.primary(), cluster.members().len()), (Some(expected), 2), "{:?}", cluster.net.events(A));
+    }
+}
+
+#[test]
+fn adopted_primary_whose_server_has_died_does_not_take_the_resource_back() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.net.kill(A);
+    cluster.crash_server(A);
+    cluster.boot(A);
+    cluster.run(15_000);
+    assert_eq!(cluster.primary(), Some(B), "{:?}", cluster.net.events(A));
+    cluster.stores[A].is_down = false;
+    assert!(cluster.run(30_000));
+    assert_eq!((cluster.primary(), cluster.members().len()), (Some(B), 2), "{:?}", cluster.net.events(A));
+}
