@@ -1,4 +1,4 @@
-# Packages the files that packaging/build has staged. That script defines `packed_version`, and `packaging` as its own directory.
+# Packages the files that packaging/build has staged. That script defines `packed_version`, and `scripts` as the directory of the scripts.
 Name: hastmon
 Version: %{packed_version}
 Release: 1
@@ -24,13 +24,13 @@ nodes from running the service at once.
 %install
 cp -a '%{_topdir}/../files/.' '%{buildroot}'
 
-%pre -f %{packaging}/scripts/preinst
+%pre -f %{scripts}/preinst
 
-%post -f %{packaging}/scripts/postinst
+%post -f %{scripts}/postinst
 
-%preun -f %{packaging}/scripts/prerm
+%preun -f %{scripts}/prerm
 
-%postun -f %{packaging}/scripts/postrm
+%postun -f %{scripts}/postrm
 
 %files -f %{_topdir}/list
 %defattr(-, root, root)

@@ -34,9 +34,8 @@ pub const PARTS: &str = "parts";
 /// each other at different addresses.
 const HOSTS: &str = "hosts";
 
-/// Ends some names on the wire, so that a release with other defaults does not compare them.
+/// Ends some names on the wire. It is a part of the format, and messages leave it out.
 const SUFFIX: &str = ".2";
-const ONLY_COPY: &str = "only_copy_needs_quorum";
 
 /// Names and values in a fixed order, each followed by `END`. Clones share one string, because a daemon stores this for
 /// each resource and node.
@@ -90,7 +89,7 @@ impl SharedSettings {
             data_nodes.retain(|node| resource.is_replica_only(node));
             pairs.extend((!data_nodes.is_empty()).then(|| ("replica_only".to_owned(), shorten(data_nodes.join(" ")))));
             let needs_quorum = if replication.pins_only_copy { "off" } else { "on" };
-            pairs.push((format!("{ONLY_COPY}{SUFFIX}"), needs_quorum.to_owned()));
+            pairs.push((format!("only_copy_needs_quorum{SUFFIX}"), needs_quorum.to_owned()));
             pairs.extend(dump::value(resource, Name::MaxLag).map(|lag| ("max_lag".to_owned(), lag)));
         }
         Self::new(pairs)
@@ -146,11 +145,6 @@ impl SharedSettings {
             let differs = here != theirs && name != HOSTS;
             differs.then(|| (name.trim_end_matches(SUFFIX), here, theirs))
         })
-    }
-
-    /// Whether these are the settings of a node that has the earlier default of `only_copy_needs_quorum`.
-    pub fn has_earlier_default(&self) -> bool {
-        self.iter().any(|pair| pair == (ONLY_COPY, "on"))
     }
 
     /// The `lease` of the configuration.

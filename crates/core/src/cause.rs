@@ -47,7 +47,7 @@ pub enum CauseName {
     LeftBehind,
     WorkerHangs,
     AlertNotDelivered,
-    /// The problem comes from another release, which has no name for it or one that this release does not know.
+    /// The problem comes from a later release, with a name that this one does not know.
     #[default]
     #[serde(other)]
     Unnamed,

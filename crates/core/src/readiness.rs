@@ -14,8 +14,9 @@ use crate::reason::{Kind, Reason};
 use crate::replication::ReplicaStatus;
 use crate::route::RouteReport;
 
-/// Why no candidate could get a node's vote.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Why no candidate could get a node's vote. The names are sent to other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr, strum::VariantNames)]
+#[strum(serialize_all = "snake_case")]
 pub enum NoVote {
     /// Its daemon is shutting down.
     Leaving,
@@ -53,8 +54,9 @@ impl From<Refusal> for Reason<NoVote> {
     }
 }
 
-/// Why a standby would not take over.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Why a standby would not take over. The names are sent to other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr, strum::VariantNames)]
+#[strum(serialize_all = "snake_case")]
 pub enum NoFailover {
     /// Its `status` prints `not ready: `. The detail may change with every call, so other nodes do not get it.
     NotReady,

@@ -175,8 +175,6 @@ impl Worker {
             started_by: StartedBy::of(self.resource()),
             state: self.policy.state,
             status: self.runner.status(),
-            changes_addresses: true,
-            restarts_parts: true,
             changes_parts: true,
         })
     }

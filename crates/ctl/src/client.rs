@@ -141,8 +141,20 @@ pub(crate) fn about(control: &Path) -> Option<AboutReply> {
 
 /// Queries the status of resources without waiting for a restart, for callers that can work without a daemon.
 pub(crate) fn status(control: &Path, names: &[String]) -> Result<Vec<Entry<ResourceStatus>>, String> {
+    entries_of(status_now(control, names, StatusReply::decode))
+}
+
+/// Requests the status without waiting for a daemon that is being restarted.
+pub(crate) fn status_now<T>(
+    control: &Path,
+    names: &[String],
+    decode: fn(&List) -> Result<T, MissingField>,
+) -> Result<T, ControlError> {
     let (request, _wait) = (Request::Status { resources: names.to_vec() }, pending::wait_for_daemon(None));
-    let reply = read_reply(send(control, &request, Some(REPLY_TIMEOUT)), control, StatusReply::decode);
+    read_reply(send(control, &request, Some(REPLY_TIMEOUT)), control, decode)
+}
+
+pub(crate) fn entries_of(reply: Result<StatusReply, ControlError>) -> Result<Vec<Entry<ResourceStatus>>, String> {
     match reply.map_err(|error| error.to_string())? {
         Reply::Entries(entries) => Ok(entries),
         Reply::Failed(error) => Err(format!("Received error {error} from hastmon.")),

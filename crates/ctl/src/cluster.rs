@@ -28,7 +28,11 @@ const GUIDE: &str = "/usr/share/doc/hastmon/docs/troubleshooting.md";
 pub(crate) type Line = (Severity, String);
 
 pub(crate) fn fetch(control: &Path) -> Result<ClusterView, CallError> {
-    json_of(&checked(client::call(control, None, &call::op(call::CLUSTER), TIMEOUT)?)?)
+    let view: ClusterView = json_of(&checked(client::call(control, None, &call::op(call::CLUSTER), TIMEOUT)?)?)?;
+    if let Some(version) = view.nodes.iter().find(|node| node.name == view.node).and_then(|own| own.version.as_ref()) {
+        crate::too_old::check_version(version)?;
+    }
+    Ok(view)
 }
 
 pub(crate) fn cluster(control: &Path, json: bool) -> Result<u8, ControlError> {

@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use hastmon_core::types::{ErrorCode, Role, State};
 use hastmon_core::wire::detail::StatusDetail;
-use hastmon_core::wire::reply::{
-    Entry, PauseReply, ReloadReply, Reply, ResourceStatus, RoleReply, StatusReply, WorkerStatus,
-};
+use hastmon_core::wire::reply::{Entry, PauseReply, ReloadReply, Reply, ResourceStatus, RoleReply, WorkerStatus};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use hastmon_host::cluster::history::HistoryQuery;
 use hastmon_host::config_file::{ConfigSource, LoadError, options};
@@ -30,6 +28,7 @@ use crate::replication;
 use crate::replies::{exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply};
 use crate::setup::deploy;
 use crate::shorten;
+use crate::too_old::{status_and_version, trusted};
 use crate::view;
 use crate::waiting::{self, Wait};
 use crate::watch::WatchOptions;
@@ -322,7 +321,7 @@ fn report_waiting(control: &Path, names: &[String]) {
 fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, ControlError> {
     let request = Request::Status { resources: names.to_vec() };
     let control = control_in_use(args)?;
-    let reply = query(&control, &request, StatusReply::decode)?;
+    let reply = trusted(&control, query(&control, &request, status_and_version)?)?;
     let code = match &reply {
         Reply::Entries(entries) if json => {
             print(&format!("{:#}\n", hastmon_host::cluster::status::json(entries)))?;
@@ -335,7 +334,8 @@ fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, Co
 }
 
 fn probe(args: &CtlArgs, names: &[String]) -> Result<u8, ControlError> {
-    let entries = control_in_use(args).map_err(|error| error.to_string()).and_then(|control| status(&control, names));
+    let ask = |control: PathBuf| trusted(&control, client::status_now(&control, names, status_and_version)?);
+    let entries = client::entries_of(control_in_use(args).and_then(ask));
     let (line, code) = probe::line(entries.as_deref().map_err(String::as_str));
     print(&line)?;
     Ok(code)

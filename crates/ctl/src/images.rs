@@ -60,7 +60,7 @@ impl<'a> Order<'a> {
     /// Lets the next start on the node use the images that their names refer to there. Returns whether the command may go on.
     pub(crate) fn upgrade(&mut self, yes: bool) -> Result<bool, ControlError> {
         let mut answer = self.ask(RequestKind::Upgrade, UPGRADE_TIME);
-        if let Answer::Risky(risk) = &answer {
+        if let Ok(Answer::Risky(risk)) = &answer {
             let warning = format!("{}: {}\n", self.resource, printable::line(risk));
             if yes {
                 eprint!("{warning}");
@@ -69,25 +69,24 @@ impl<'a> Order<'a> {
             }
             answer = self.ask(RequestKind::ConfirmedUpgrade, UPGRADE_TIME);
         }
-        match answer {
-            Answer::Done(services) if services.is_empty() => Ok(true),
-            Answer::Done(services) => print(&format!(
-                "{}: starting the new image of {}\n",
-                self.resource,
-                printable::line(&services.join(", "))
-            ))
-            .map(|()| true),
-            Answer::Refused(why) | Answer::Risky(why) | Answer::Copying(why) => {
-                Err(ControlError::Refused(format!("{}: {}. Nothing was changed", self.resource, printable::line(&why))))
+        let why_kept = match answer {
+            Ok(Answer::Done(services)) => {
+                if !services.is_empty() {
+                    let services = printable::line(&services.join(", "));
+                    print(&format!("{}: starting the new image of {services}\n", self.resource))?;
+                }
+                return Ok(true);
             }
-            Answer::Waiting => {
-                log::warn!(
-                    "{} keeps the versions of its images, because its container engine does not answer",
-                    self.resource
-                );
-                Ok(true)
+            Ok(Answer::Refused(why) | Answer::Risky(why) | Answer::Copying(why)) => {
+                let why = printable::line(&why);
+                return Err(ControlError::Refused(format!("{}: {why}. Nothing was changed", self.resource)));
             }
-        }
+            Ok(Answer::Waiting) => "its container engine does not answer".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        // A silent node must not keep the resource from starting elsewhere, and the recorded versions are safe.
+        log::warn!("{} keeps the versions of its images, because {}", self.resource, printable::line(&why_kept));
+        Ok(true)
     }
 
     /// Leaves the request in effect for a start that follows the command.
@@ -101,16 +100,16 @@ impl<'a> Order<'a> {
     }
 
     /// Returns the last answer.
-    fn ask(&mut self, kind: RequestKind, patience: Duration) -> Answer {
+    fn ask(&mut self, kind: RequestKind, patience: Duration) -> Result<Answer, CallError> {
         (self.call.id, self.call.kind) = (random::number().unwrap_or_default(), Some(kind));
-        let mut answer = Answer::Waiting;
+        let mut answer = Ok(Answer::Waiting);
         let _ = verdict::wait(self.resource, Duration::ZERO, || {
-            // A node of the last release uses the names by itself, and the command reports one that does not answer.
-            answer = self.send().ok().and_then(|reply| reply.answer).unwrap_or(Answer::Done(Vec::new()));
+            // A node that keeps no images for the resource has none to prepare.
+            answer = self.send().map(|reply| reply.answer.unwrap_or(Answer::Done(Vec::new())));
             match &answer {
-                Answer::Waiting => Verdict::Pending(patience, "examining its images".into()),
-                Answer::Copying(progress) => Verdict::Pending(COPY_TIME, progress.clone()),
-                Answer::Done(_) | Answer::Risky(_) | Answer::Refused(_) => Verdict::Passed,
+                Ok(Answer::Waiting) => Verdict::Pending(patience, "examining its images".into()),
+                Ok(Answer::Copying(progress)) => Verdict::Pending(COPY_TIME, progress.clone()),
+                Ok(Answer::Done(_) | Answer::Risky(_) | Answer::Refused(_)) | Err(_) => Verdict::Passed,
             }
         });
         answer

@@ -1,4 +1,4 @@
-//! Finds a daemon or a worker that is too old for the installed version, before the running daemon is replaced.
+//! Finds a daemon or a worker that is too old for the installed version.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,15 +8,19 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::types::Role;
+use hastmon_core::wire::MissingField;
 use hastmon_core::wire::last_release::{LAST_RELEASE, is_too_old};
-use hastmon_core::wire::reply::{Entry, ResourceStatus};
+use hastmon_core::wire::nv::List;
+use hastmon_core::wire::reply::{Entry, ResourceStatus, StatusReply};
 use hastmon_host::cluster::call::{CallError, REPORT, json_of, op};
 use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::config_file::shell_quote;
+use hastmon_replica::WarningKind;
 
-use crate::client::{about, call};
+use crate::client::{ControlError, about, call};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+const GUIDE: &str = "/usr/share/doc/hastmon/docs/upgrade.md";
 /// The time for the report of a node that the daemon hears.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +52,7 @@ pub(crate) fn check(control: &Path, entries: &[Entry<ResourceStatus>]) -> Result
     let (mut old, mut unknown) = (Vec::new(), None);
     for node in [None].into_iter().chain(heard) {
         let name = node.unwrap_or("this node");
-        match call(control, node, &op(REPORT), REPORT_TIMEOUT).and_then(|report| json_of::<NodeFacts>(&report)) {
+        match facts_of(control, node) {
             Ok(facts) if is_too_old(&facts.version) => old.push(format!("{name} runs hastmon {}", facts.version)),
             Ok(_) => {}
             Err(CallError::TooOld(_)) => {
@@ -63,16 +67,66 @@ pub(crate) fn check(control: &Path, entries: &[Entry<ResourceStatus>]) -> Result
     }
     if !old.is_empty() {
         return Err(Obstacle::TooOld(format!(
-            "{}. hastmon {VERSION} cannot work with that.\nUpgrade all nodes to {LAST_RELEASE} first. See: \
-             /usr/share/doc/hastmon/docs/upgrade.md",
+            "{}. hastmon {VERSION} cannot work with that.\nUpgrade all nodes to {LAST_RELEASE} first. See: {GUIDE}",
             old.join(", ")
         )));
     }
-    match (old_workers(entries), unknown) {
+    match (wide_server(entries).or_else(|| old_workers(entries)), unknown) {
         (Some(why), _) => Err(Obstacle::TooOld(why)),
         (None, Some(node)) => Err(Obstacle::Unknown(node.to_string())),
         (None, None) => Ok(()),
     }
+}
+
+/// Reads a status reply, and the version of the daemon that has sent it.
+pub(crate) fn status_and_version(list: &List) -> Result<(StatusReply, Option<String>), MissingField> {
+    Ok((StatusReply::decode(list)?, list.str("version").map(str::to_owned)))
+}
+
+/// Refuses the status of a local daemon that is too old. Its findings cannot be read, so all would look well.
+pub(crate) fn trusted(
+    control: &Path,
+    (reply, version): (StatusReply, Option<String>),
+) -> Result<StatusReply, ControlError> {
+    // The last release and older ones give their version only in a report.
+    if let Some(version) = version.or_else(|| Some(facts_of(control, None).ok()?.version)) {
+        check_version(&version)?;
+    }
+    Ok(reply)
+}
+
+/// Refuses a local daemon of this version if it is too old.
+pub(crate) fn check_version(version: &str) -> Result<(), CallError> {
+    if is_too_old(version) {
+        return Err(CallError::TooOld(format!(
+            "this node runs hastmon {version}, which is too old for hastmonctl {VERSION}. Upgrade all nodes to \
+             {LAST_RELEASE} first. See: {GUIDE}"
+        )));
+    }
+    Ok(())
+}
+
+fn facts_of(control: &Path, node: Option<&str>) -> Result<NodeFacts, CallError> {
+    json_of(&call(control, node, &op(REPORT), REPORT_TIMEOUT)?)
+}
+
+/// A MariaDB server outlives upgrades, and older releases have started it on all addresses. Only the last release
+/// warns of that.
+fn wide_server(entries: &[Entry<ResourceStatus>]) -> Option<String> {
+    for Entry { resource, outcome } in entries {
+        let Ok(ResourceStatus { detail: Some(detail), .. }) = outcome else { continue };
+        for copy in detail.replication.iter().flat_map(|replication| &replication.copies) {
+            if copy.warnings.iter().any(|it| it.kind == WarningKind::Setting && it.subject == "bind_address") {
+                return Some(format!(
+                    "an older hastmon has started MariaDB on {} on all addresses, against its bind-address. To restart \
+                     it, run this, and then hastmonctl upgrade:\n  hastmonctl apply --restart {}",
+                    copy.node,
+                    shell_quote(resource)
+                ));
+            }
+        }
+    }
+    None
 }
 
 /// The worker of a primary outlives its daemon, and so keeps the program that has started it. Without a standby, no step

@@ -426,10 +426,6 @@ fn configuration(settings: &Settings) -> String {
     if settings.has_alerts {
         text += &alerts::line();
     }
-    if settings.is_pair() {
-        // The last release has another default.
-        text += "primary_needs_peer off\n";
-    }
     let mut db = format!("postgresql {DATA} bin={}\n{}\n", postgresql_bin().display(), settings.line);
     db += "only_copy_needs_quorum off\npg_setting work_mem 4MB\npg_setting max_connections 40";
     if settings.uses_pgbouncer {

@@ -28,8 +28,12 @@ pub fn program_of(release: &str, program: &str) -> PathBuf {
     path
 }
 
-/// A version before that of the latest release, with the same length.
-pub const OLDER: &str = "1.0.0-rc.1";
+/// The newest version before that of the latest release that has the same length, and so can replace it in a program.
+pub fn older() -> &'static str {
+    let mut versions = hastmon_testing::releases::versions();
+    let latest = versions.pop().unwrap();
+    versions.into_iter().rfind(|version| version.len() == latest.len()).expect("no older version has that length")
+}
 
 /// Copies the programs of a release to a new directory in `parent`, with `new` in place of each `old` in the daemon.
 pub fn altered_programs(release: &str, parent: &Path, old: &str, new: &str) -> PathBuf {

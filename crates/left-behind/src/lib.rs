@@ -54,6 +54,7 @@ pub struct Survey {
     /// The warning for each place that the service declares or has open on that node.
     pub data: BTreeMap<String, String>,
     /// Always empty; see `core/wire/last_release.rs`.
+    #[serde(default)]
     pub settings: BTreeMap<String, Option<String>>,
     /// The result of the comparison.
     pub comparison: Comparison,

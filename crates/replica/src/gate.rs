@@ -111,9 +111,6 @@ pub struct Evidence {
     /// Whether this server and the primary to be followed sort text differently, if both have been examined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sorts_differently: Option<bool>,
-    /// The other nodes that [lack tunnels](crate::Report::lacks_tunnels).
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub direct_peers: Vec<String>,
     /// For a store without a log: the offset of the primary to be followed, or of the copy that is streaming.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_offset: Option<u64>,

@@ -281,9 +281,6 @@ pub struct Report {
     /// This standby would misread the indexes of its last primary, so only an operator may promote it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sorts_differently: bool,
-    /// The copy's node carries no tunnels, so other servers replicate with this one directly.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub lacks_tunnels: bool,
     /// The server works on a slow command, or was suspended during one. It sends nothing meanwhile, and may have
     /// acknowledged writes beyond `position`.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -17,7 +17,7 @@ use crate::role::quorum::unreachable::Unreachable;
 use crate::role::shared::RoleShared;
 use crate::time::{Duration, Instant};
 use crate::types::State;
-use crate::wire::sentences;
+use crate::wire::v0_session::BUSY;
 
 /// Minimum silence, in heartbeats, that counts as isolation. Replies come once per heartbeat, so with a lower limit a
 /// late reply would look like isolation.
@@ -183,7 +183,7 @@ impl Secondaries {
                 let (ours, name) = (base.resource.priority, remote.address.to_string());
                 let busy_since = remote.busy_since.unwrap_or(now);
                 remote.on_lost(base, format!("refused: {message}"));
-                remote.busy_since = (message == sentences::BUSY).then_some(busy_since);
+                remote.busy_since = (message == BUSY).then_some(busy_since);
                 let theirs = priority.filter(|theirs| *theirs < ours)?;
                 return Some(GiveUpReason::Outranked { remote: name, theirs, ours });
             }

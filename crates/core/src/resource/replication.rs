@@ -339,22 +339,8 @@ impl Replicas {
         let peer_offset = if matches!(goal, Goal::Lead { .. }) { follower_offset } else { of_primary.peer_offset };
         let streaming = followers.iter().map(|member| member.copy).collect();
         let initialization = self.command.as_ref().and_then(PendingCommand::initialization);
-        let known = Evidence {
-            disputed_after: self.disputed_fork(facts),
-            direct_peers: self.direct_peers(facts),
-            ..of_primary
-        };
+        let known = Evidence { disputed_after: self.disputed_fork(facts), ..of_primary };
         Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, peer_offset, initialization, ..known }
-    }
-
-    /// The nodes that carry no tunnels. One without a report keeps its kind, so that its stream is not interrupted.
-    fn direct_peers(&self, facts: &Facts<'_>) -> Vec<String> {
-        let earlier = self.order.as_ref().map_or(&[][..], |order| &order.evidence.direct_peers);
-        let is_direct = |node: &&str| match self.peers.get(*node).and_then(|(_, status)| status.report.as_ref()) {
-            Some(report) => report.lacks_tunnels,
-            None => earlier.iter().any(|known| known == node),
-        };
-        facts.settings.data_nodes().filter(is_direct).map(String::from).collect()
     }
 
     /// The offset at which a disputed copy leaves the primary's history, if this copy is one of the two. Without a

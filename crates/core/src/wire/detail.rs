@@ -349,14 +349,12 @@ impl StatusDetail {
             // A node's first entry says why it is not reached.
             let is_first = self.node_problems.iter().position(|(other, _)| other == node) == Some(j);
             list = list.with_public_form(&format!("lacks{i}.{j}"), what);
-            let what = if is_first && self.not_listening.contains(node) {
-                NOT_LISTENING.add_to(what)
-            } else {
-                what.to_string()
-            };
+            let is_not_listening = is_first && self.not_listening.contains(node);
+            list = list.with_flag(&format!("not_listening{i}.{j}"), is_not_listening);
+            let what = if is_not_listening { NOT_LISTENING.add_to(what) } else { what.to_string() };
             list = list.with_str(&format!("lacking{i}.{j}"), node).with_str(&format!("lacks{i}.{j}"), &what);
         }
-        list = findings::append_to_status(list, i, &self.findings);
+        list = findings::append(list, &format!("findings{i}"), &self.findings);
         for (j, node) in self.nodes.iter().enumerate() {
             let name = |field: &str| format!("{field}{i}.{j}");
             list = list
@@ -455,7 +453,7 @@ impl StatusDetail {
             node_problems,
             not_listening,
             script_failures: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("script{i}.{j}"))).collect(),
-            findings: findings::of_status(fields, i, fields.str(&name("node"))?),
+            findings: findings::decode(fields, &name("findings")),
             probes: (0..MAX_ITEMS).map_while(|j| item("probe_on", j).zip(probe(fields, &format!("{i}.{j}")))).collect(),
             routes: (0..MAX_ITEMS).map_while(|j| item("route_on", j).zip(route(fields, &format!("{i}.{j}")))).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
@@ -481,7 +479,9 @@ fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, Message)>, Vec<
     let (mut problems, mut not_listening) = (Vec::new(), Vec::new());
     for (j, (node, what)) in (0..MAX_ITEMS).map_while(item).enumerate() {
         let (is_marked, what) = NOT_LISTENING.read(what);
-        not_listening.extend(is_marked.then(|| node.to_owned()));
+        if is_marked || fields.flag(&format!("not_listening{i}.{j}")) {
+            not_listening.push(node.to_owned());
+        }
         problems.push((node.to_owned(), fields.message_of(&format!("lacks{i}.{j}"), what)));
     }
     (problems, not_listening)

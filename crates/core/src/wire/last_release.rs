@@ -1,26 +1,19 @@
 //! The oldest release that this one works with, and the one list of what a rolling upgrade from it needs. Older nodes
 //! are refused. Their stored data is converted by the modules named `migrate`.
 //!
-//! 1.0.0-rc.2 still understands older peers, and takes a missing field for one. Delete the following after the next
+//! The last release reads the following. This one writes it, but does not depend on it, so delete it after the next
 //! release:
 //!
-//! | Kept for 1.0.0-rc.2 | Where |
+//! | Kept for the last release | Where |
 //! |---|---|
-//! | The flags `asks_holder` and `reads_notice` of a hello | `Hello::encode` |
-//! | The flag `sync_clears` of a copy's status | `wire/replication.rs` |
-//! | Replication without a tunnel: `Report::lacks_tunnels`, `Evidence::direct_peers` | `parts/shared/tunnel.rs` |
+//! | The flag `copy_tunnels`, without which that release replicates in clear text | `wire/replication.rs` |
 //! | The first warning in place of a copy's missing detail | `wire/warnings.rs` |
-//! | The first finding of a status as `trouble` | `wire/findings.rs` |
-//! | Reasons as fixed sentences | `wire/sentences.rs` |
-//! | Compared settings without the defaults for a stop, and the suffix `.2` of four names | `config/shared.rs` |
-//! | No pins for the only in-sync copy beside a node with the earlier default | `has_earlier_default` in `config/shared.rs` |
-//! | The flags `changes_addresses` and `restarts_parts` of a waiting worker, for a downgrade | `worker/protocol.rs` |
+//! | Reasons as fixed sentences, which are also read if the typed fields are missing | `wire/sentences.rs` |
 //! | The empty field `Survey::settings` | `left-behind/lib.rs` |
-//! | The details of an alert in a field of their own | `alert.rs` |
-//! | The flag `sends_moments`, the request `Put`, and `replaces` of `Restore` | `directory/engine/wire.rs` |
+//! | The flag `sends_moments` | `directory/engine/wire.rs` |
 //! | `is_moment` in a redo record, for a downgrade | `directory/engine/redo.rs` |
-//! | The flag `compares_definitions` | `parts/mariadb/link.rs` |
-//! | A unit's second drop-in as a file of its own, because its worker rewrites the first | `parts/unit/drop_in.rs` |
+//!
+//! In `ctl/too_old.rs`, `wide_server` reads a warning that only the last release gives, and goes at the same time.
 
 use alloc::format;
 use alloc::string::String;
@@ -28,7 +21,22 @@ use alloc::string::String;
 use semver::Version;
 
 /// The version of the oldest release that may be a peer, or run a worker, beside this one.
-pub const LAST_RELEASE: &str = "1.0.0-rc.2";
+pub const LAST_RELEASE: &str = last_version(include_str!("../../../../packaging/releases.txt"));
+
+/// The first word of the last line.
+const fn last_version(list: &str) -> &str {
+    let mut rest = list.trim_ascii_end().as_bytes();
+    let mut end = rest.len();
+    while let [before @ .., last] = rest
+        && *last != b'\n'
+    {
+        if *last == b' ' {
+            end = before.len();
+        }
+        rest = before;
+    }
+    list.split_at(end).0.split_at(rest.len()).1
+}
 
 /// Whether a program of this version is older than [`LAST_RELEASE`]. All releases have a semantic version, so any other
 /// text is that of a custom build.
@@ -59,11 +67,14 @@ mod tests {
 
     #[test]
     fn only_versions_before_the_last_release_are_too_old() {
-        for version in ["1.0.0-alpha.1", "1.0.0-beta.4", "1.0.0-rc.1"] {
+        let releases = hastmon_testing::releases::versions();
+        let (last, older) = releases.split_last().unwrap();
+        assert_eq!(LAST_RELEASE, *last);
+        for version in older {
             assert!(is_too_old(version), "{version}");
         }
-        for version in [LAST_RELEASE, crate::wire::VERSION, "1.0.0-rc.10", "1.0.0", "1.0.0-rc.2+local", "2.0.0-beta.1"]
-        {
+        let local = format!("{LAST_RELEASE}+local");
+        for version in [LAST_RELEASE, crate::wire::VERSION, "1.0.0-rc.10", "1.0.0", &local, "2.0.0-beta.1"] {
             assert!(!is_too_old(version), "{version}");
         }
     }

@@ -23,6 +23,7 @@ pub mod nv;
 pub mod operation;
 pub mod peer;
 mod probes;
+mod reasons;
 pub mod remote_status;
 mod replication;
 pub mod reply;

@@ -14,15 +14,15 @@ pub use self::missed::MissedNode;
 use super::MissingField;
 use super::nv::{List, nth};
 use super::probes::{probe, with_probe};
+use super::reasons;
 use super::replication;
 use super::routes::{route, with_route};
-use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
+use super::sentences::{NO_TAKEOVER, NO_VOTE};
 use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_ROUTES, MAX_SHARED, SharedSettings};
 use crate::images::{self, LastStart};
 use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
 use crate::readiness::Readiness;
-use crate::reason::Reason;
 use crate::reason::sanitize::sanitize;
 use crate::replication::ReplicaStatus;
 use crate::restriction::Restrictions;
@@ -187,9 +187,7 @@ impl Hello {
             .with_str("node", &self.node)
             .with_str("resource", &self.resource)
             .with_u8("role", self.role.to_wire())
-            .with_i32("priority", self.priority)
-            .with_flag("asks_holder", true)
-            .with_flag("reads_notice", true);
+            .with_i32("priority", self.priority);
         with_voters(self.instance_id.into_iter().fold(list, |list, id| list.with_u64("life", id)), &self.voters)
     }
 
@@ -420,8 +418,6 @@ impl HeartbeatReply {
 }
 
 fn with_readiness(list: List, reasons: &Readiness) -> List {
-    let vote = reasons.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
-    let takeover = reasons.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
     let list = list
         .with_flag("reaches_network", reasons.reaches_network)
         .with_flag("check_failed", reasons.check_failed)
@@ -443,9 +439,8 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = list.with_some(last_start, |list, start| list.with_str("last_start", &start.to_lines()));
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
     let list = super::findings::append(list, "findings", &reasons.findings)
-        .with_some(vote, |list, text| list.with_str("no_vote", &text))
-        .with_some(takeover, |list, text| list.with_str("no_takeover", &text))
-        .with_some(reasons.takeover.as_ref(), |list, why| list.with_public_form("no_takeover", &why.detail));
+        .with_some(reasons.vote.as_ref(), |list, why| reasons::append(list, "no_vote", NO_VOTE, why))
+        .with_some(reasons.takeover.as_ref(), |list, why| reasons::append(list, "no_takeover", NO_TAKEOVER, why));
     [
         ("script", &reasons.script),
         ("parts", &reasons.parts),
@@ -458,13 +453,10 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
 
 /// The texts end up in logs and on terminals, so they are cleaned here.
 fn decode_readiness(list: &List) -> Readiness {
-    let cleaned = |name, text: &str| list.fields().message_of(name, text).map(sanitize);
-    let message = |name| list.str(name).map(|text| cleaned(name, text));
-    let vote = list.str("no_vote").map(|text| sentences::decode(NO_VOTE, text));
-    let takeover = list.str("no_takeover").map(|text| sentences::decode(NO_TAKEOVER, text));
+    let message = |name| list.fields().message(name).map(|text| text.map(sanitize));
     Readiness {
-        vote: vote.map(|why| Reason::new(why.kind, sanitize(&why.detail))),
-        takeover: takeover.map(|why| Reason::new(why.kind, cleaned("no_takeover", &why.detail))),
+        vote: reasons::decode(list.fields(), "no_vote", NO_VOTE),
+        takeover: reasons::decode(list.fields(), "no_takeover", NO_TAKEOVER),
         needs_primary: list.flag("needs_primary"),
         has_slow_disk: list.flag("slow_disk"),
         is_unstopped: list.flag("unstopped"),
@@ -485,7 +477,7 @@ fn decode_readiness(list: &List) -> Readiness {
         is_stack_starting: list.flag("stack_starting"),
         has_given_up: list.flag("gave_up"),
         is_last_resort: list.flag("last_resort"),
-        findings: super::findings::of_peer(list.fields(), "findings"),
+        findings: super::findings::decode(list.fields(), "findings"),
         replica: replication::status(list),
     }
 }

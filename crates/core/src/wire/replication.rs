@@ -51,8 +51,7 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("copy_restarted", status.has_restarted)
         .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild)
-        .with_flag("sync_departing", status.is_departing)
-        .with_flag("sync_clears", true);
+        .with_flag("sync_departing", status.is_departing);
     let cleared = status.cleared.iter().enumerate();
     let list = cleared.fold(list, |list, (at, node)| list.with_str(&nth("sync_cleared", at), node));
     status.removed.iter().enumerate().fold(list, |list, (at, (node, age))| {
@@ -124,7 +123,8 @@ fn with_report(list: List, report: &Report) -> List {
         .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
         .with_flag("copy_sorts_differently", report.sorts_differently)
-        .with_flag("copy_tunnels", !report.lacks_tunnels)
+        // Without this flag, the last release would replicate with this node in clear text.
+        .with_flag("copy_tunnels", true)
         .with_some(report.unarchived_from, |list, offset| list.with_u64("copy_unarchived", offset))
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
@@ -167,7 +167,6 @@ fn report(list: &List) -> Option<Report> {
         has_no_slots: list.flag("copy_no_slots"),
         unarchived_from: list.u64("copy_unarchived"),
         sorts_differently: list.flag("copy_sorts_differently"),
-        lacks_tunnels: !list.flag("copy_tunnels"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })

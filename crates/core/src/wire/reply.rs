@@ -49,7 +49,7 @@ impl ReloadReply {
         match self {
             Self::Done(changes) => List::new().with_str("changes", changes),
             Self::Refused(why) => List::new().with_i16("error", ErrorCode::Invalid.to_wire()).with_str("errmsg", why),
-            Self::Faulty(report) => Self::Refused(FAULTY_FILE.add_to(report)).encode(),
+            Self::Faulty(report) => Self::Refused(FAULTY_FILE.add_to(report)).encode().with_flag("faulty_file", true),
         }
     }
 
@@ -58,8 +58,8 @@ impl ReloadReply {
         let text = |name: &str| list.str(name).map(ToOwned::to_owned).ok_or_else(|| MissingField::field(name));
         match error_number(list.fields(), "error") {
             Some(number) => Ok(match list.str("errmsg").map(|why| FAULTY_FILE.read(why)) {
-                Some((true, report)) => Self::Faulty(report.to_owned()),
-                Some((false, why)) => Self::Refused(why.to_owned()),
+                Some((is_marked, report)) if is_marked || list.flag("faulty_file") => Self::Faulty(report.to_owned()),
+                Some((_, why)) => Self::Refused(why.to_owned()),
                 None => Self::Refused(format!("error {number}")),
             }),
             None => text("changes").map(Self::Done),

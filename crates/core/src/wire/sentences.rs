@@ -1,8 +1,7 @@
-//! The one table of sentences that are part of a released format.
+//! The sentences by which the last release tells reasons apart; see [`last_release`](super::last_release).
 //!
-//! Released nodes and a released hastmonctl send some reasons as text and act on that text. The sentences are
-//! translated to and from typed reasons here, where a message is encoded or decoded. **Never reword this file.**
-//! Every other message is for display only.
+//! That release sends some reasons only as text, and acts on that text. This one also sends typed fields, and prefers
+//! them. **Never reword this file.** Every other message is for display only.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -56,9 +55,6 @@ pub(super) const NOT_LISTENING: Marker = Marker { words: "hastmon does not run t
 pub(super) const FAULTY_FILE: Marker = Marker { words: "error: ", is_prefix: false };
 /// In a refused handshake: the two nodes do not have the same secret.
 pub const SECRETS_DIFFER: Marker = Marker { words: "give both nodes the same `secret`", is_prefix: false };
-
-/// The refusal of protocol 0 after which a primary waits for the remote instead of starting.
-pub(crate) const BUSY: &str = "Busy: try again.";
 
 /// The sentence to send for `reason`. A kind without a row is sent as it is displayed.
 pub(super) fn encode<K: Kind>(table: &[Sentence<K>], reason: &Reason<K>) -> String {
@@ -143,7 +139,6 @@ mod tests {
 
     #[test]
     fn fixed_words_are_those_of_the_release() {
-        assert_eq!(BUSY, "Busy: try again.");
         for (marker, released) in [
             (NOT_LISTENING, "is not in reach: hastmon does not run there (connection refused): start it"),
             (FAULTY_FILE, "hastmon.conf:3: error: unknown parameter"),
@@ -170,5 +165,16 @@ mod tests {
         let faulty = ReloadReply::Faulty("reworded".into());
         assert!(faulty.encode().str("errmsg").unwrap().contains("error: "));
         assert_eq!(ReloadReply::decode(&faulty.encode()), Ok(faulty));
+    }
+
+    #[test]
+    fn typed_fields_need_no_fixed_words() {
+        let reply = ReloadReply::Refused("reworded".into()).encode().with_flag("faulty_file", true);
+        assert_eq!(ReloadReply::decode(&reply), Ok(ReloadReply::Faulty("reworded".into())));
+
+        let detail =
+            StatusDetail { node_problems: [("b".into(), "reworded".into())].into(), ..StatusDetail::default() };
+        let list = detail.append_to(List::new(), 0).with_flag("not_listening0.0", true);
+        assert_eq!(StatusDetail::decode(list.fields(), 0).unwrap().not_listening, ["b"]);
     }
 }

@@ -12,6 +12,8 @@ use super::{MissingField, error_number};
 use crate::types::{Role, State};
 
 const CMD_STATE: u8 = 1;
+/// The refusal after which a primary waits for the remote instead of starting. Nodes compare this text.
+pub(crate) const BUSY: &str = "Busy: try again.";
 
 /// The message that the primary sends at every heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +129,7 @@ pub enum HandshakeRefusal {
     #[error("Token is wrong or no longer valid: begin the handshake anew.")]
     WrongToken,
     /// Too many handshakes for the resource are pending, or its worker is being restarted.
-    #[error("{}", super::sentences::BUSY)]
+    #[error("{}", BUSY)]
     Busy,
     /// The resource has a key here, and the request has no signature.
     #[error("Request is not signed: give both nodes the same key (algorithm and secret).")]

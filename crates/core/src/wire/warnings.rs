@@ -1,5 +1,5 @@
 //! The detail and the warnings of a copy, in heartbeats and status replies. The first warning stands in for a missing
-//! detail.
+//! detail, because the last release reads no warning without one.
 
 use alloc::format;
 use alloc::string::String;
@@ -22,13 +22,12 @@ pub(super) fn append(mut list: List, field: &str, detail: Option<&String>, warni
 }
 
 pub(super) fn decode<'a>(fields: Fields<'a>, field: &str) -> (Option<&'a str>, Vec<Warning>) {
-    let Some(summary) = fields.str(field) else { return (None, Vec::new()) };
     let warning = |at| {
         let text = |name: &str| fields.str(&format!("{name}{at}_{field}")).map(sanitize);
         let kind = text("kind")?.parse().unwrap_or(WarningKind::Unknown);
         Some(Warning { kind, subject: text("subject").unwrap_or_default(), text: text("warning")? })
     };
-    let detail = if fields.flag(&format!("repeats_{field}")) { None } else { Some(summary) };
+    let detail = if fields.flag(&format!("repeats_{field}")) { None } else { fields.str(field) };
     (detail, (0..Warning::MAX).map_while(warning).collect())
 }
 
@@ -46,5 +45,11 @@ mod tests {
             assert_eq!(decode(list.fields(), "detail"), (detail, warnings.to_vec()));
         }
         assert_eq!(decode(List::new().with_str("detail", "old").fields(), "detail"), (Some("old"), Vec::new()));
+    }
+
+    #[test]
+    fn warnings_are_read_without_a_stand_in() {
+        let list = List::new().with_str("kind0_detail", WarningKind::Slot.into()).with_str("warning0_detail", "unread");
+        assert_eq!(decode(list.fields(), "detail"), (None, [Warning::new(WarningKind::Slot, "unread".into())].into()));
     }
 }

@@ -141,12 +141,6 @@ pub struct WaitingWorker {
     /// What the worker is doing.
     #[serde(rename = "is")]
     pub status: WorkerActivity,
-    /// Always set; see [`last_release`](crate::wire::last_release).
-    #[serde(default)]
-    pub changes_addresses: bool,
-    /// Always set, for the same reason.
-    #[serde(default)]
-    pub restarts_parts: bool,
     /// The worker knows all of today's commands. Any other is replaced.
     #[serde(default)]
     pub changes_parts: bool,

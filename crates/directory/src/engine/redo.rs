@@ -62,7 +62,8 @@ pub(super) struct Reached {
     pub(super) offset: u64,
     /// See [`Record::whole`].
     pub(super) whole: Option<u64>,
-    /// Written as `true`, and never read. The stored format requires it.
+    /// Always set, and never read; see `core/wire/last_release.rs`.
+    #[serde(default)]
     pub(super) is_moment: bool,
     pub(super) unknown_owner: Option<String>,
 }

@@ -14,7 +14,7 @@ use super::replace::Replacement;
 use super::send::Sender;
 use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
-use super::wire::{Hello, Link, Listed, OLDEST_PEER, Request};
+use super::wire::{Hello, Link, Listed, Request};
 use super::{compare, discard, lock, random, recover, restore};
 
 pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
@@ -49,10 +49,7 @@ impl Session {
         let (shared, mut replacement) = (&*self.shared, Replacement::default());
         loop {
             let Ok(request) = serde_json::from_slice(&self.link.line()?) else {
-                return Err(io::Error::other(format!(
-                    "it does not know a request of this node. If this node runs hastmon before {OLDEST_PEER}, upgrade \
-                     it to that release first. Otherwise upgrade the older node"
-                )));
+                return Err(io::Error::other("it does not know a request of this node. Upgrade the older node"));
             };
             match request {
                 Request::Hello => self.link.reply(&self.hello()?)?,

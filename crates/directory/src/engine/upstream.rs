@@ -13,7 +13,7 @@ use super::key::Key;
 use super::roots::Roots;
 use super::shared::Shared;
 use super::store::Store;
-use super::wire::{Hello, Link, Listed, OLDEST_PEER, Peer, Request};
+use super::wire::{Hello, Link, Listed, Peer, Request};
 
 /// An idle standby asks this often, to notice a primary that hangs.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,9 +49,6 @@ impl Connection {
     pub(super) fn open(peer: &Peer) -> io::Result<Self> {
         let mut link = peer.connect()?;
         let hello: Hello = link.call(&Request::Hello)?;
-        if !hello.sends_moments {
-            return Err(io::Error::other(format!("its hastmon is too old. Upgrade that node to {OLDEST_PEER} first")));
-        }
         let mut signal = peer.connect()?;
         signal.send(&Request::ChangeSignal(hello.feed))?;
         signal.output.flush()?;

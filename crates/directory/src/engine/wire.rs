@@ -30,9 +30,6 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// The time limit for a live peer, which may be hashing a huge file. The channel notices a dead one much sooner.
 const TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The oldest release with which a node can copy directories.
-pub(super) const OLDEST_PEER: &str = "1.0.0-rc.2";
-
 /// Each request names its reply, which is sent as a `Result` with the text of a refusal.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
@@ -79,7 +76,7 @@ pub(super) struct Hello {
     pub(super) feed: u64,
     pub(super) files: u64,
     pub(super) excludes: BTreeMap<Key, Vec<String>>,
-    /// The primary knows [`Request::Moment`]. A standby follows no other.
+    /// Always set, and never read; see `core/wire/last_release.rs`.
     #[serde(default)]
     pub(super) sends_moments: bool,
     /// The trees that were unmounted or replaced. Moments cover only the others.

@@ -1,4 +1,4 @@
-//! Stored formats that need a migration, and peers that are too old.
+//! Stored formats that need a migration, and requests of other releases.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -100,30 +100,15 @@ fn older_set_aside_files_stay_whole_and_outside_the_tree_after_an_interrupted_mi
 }
 
 #[test]
-fn peer_without_moments_is_refused_before_any_file_changes() {
+fn unknown_request_is_refused_with_the_step_to_take() {
     if !is_isolated() {
         return;
     }
     sh("mkdir a; echo 1 >a/f");
     let mut pair = Pair::running();
     pair.converge();
-    let ask = |request: &str| {
-        let (mut socket, mut reply) = (pair.channels[B].connect("a", "directory").unwrap().socket, String::new());
-        writeln!(socket, "{request}").unwrap();
-        BufReader::new(socket).read_line(&mut reply).unwrap();
-        reply
-    };
-    assert!(ask(r#""Changes""#).contains("before 1.0.0-rc.2, upgrade it to that release first"));
-    let hello = ask(r#""Hello""#).replace(r#""sends_moments":true,"#, "");
-    pair.copies = [None, None];
-    let (streams, before) = (pair.channels[A].listen("directory"), sh("find b -printf '%p %C@\n'"));
-    std::thread::spawn(move || {
-        for mut stream in streams {
-            BufReader::new(&stream.socket).read_line(&mut String::new()).unwrap();
-            stream.socket.write_all(hello.as_bytes()).unwrap();
-        }
-    });
-    pair.boot(B);
-    pair.says(B, "cannot copy from a: its hastmon is too old. Upgrade that node to 1.0.0-rc.2 first");
-    assert_eq!(sh("find b -printf '%p %C@\n'"), before);
+    let (mut socket, mut reply) = (pair.channels[B].connect("a", "directory").unwrap().socket, String::new());
+    writeln!(socket, r#""Changes""#).unwrap();
+    BufReader::new(socket).read_line(&mut reply).unwrap();
+    assert!(reply.contains("does not know a request of this node. Upgrade the older node"), "{reply}");
 }

@@ -39,10 +39,9 @@ pub(crate) struct Contract {
 impl Contract {
     /// Starts the programs of a directory. Returns `None` if tests that need root are skipped.
     pub(crate) fn start(kind: &'static Kind, members: &'static [&'static str], programs: &Path) -> Option<Self> {
-        let is_current = programs == programs::directory();
-        let settings = Settings { has_database_in_stack: is_current, ..Settings::new(members, kind.resources) };
+        let settings = Settings { has_database_in_stack: true, ..Settings::new(members, kind.resources) };
         let mut cluster = Cluster::create(&settings)?;
-        if !is_current {
+        if programs != programs::directory() {
             cluster.site.members().for_each(|member| install_programs(member, programs));
         }
         cluster.launch();

@@ -128,11 +128,7 @@ fn explanation_of(findings: &[Cause], index: usize) -> Option<usize> {
 /// Groups `findings`, which are [`sorted`]. An effect whose cause is not known is listed as a cause.
 pub fn group(findings: &[Cause], absence: &Absence<'_>) -> Vec<Cause> {
     let has_cause = !absence.nodes.is_empty() || absence.cut_link.is_some() || !absence.too_old.is_empty();
-    // An earlier release does not say how its problem relates to the others.
-    let is_of_old_node =
-        |finding: &Cause| finding.name == CauseName::Unnamed.to_string() && !absence.too_old.is_empty();
-    let is_of_absence =
-        |finding: &Cause| (finding.relation == Relation::Absence && has_cause) || is_of_old_node(finding);
+    let is_of_absence = |finding: &Cause| finding.relation == Relation::Absence && has_cause;
     let first_of_absence = findings.iter().position(is_of_absence);
     let mut causes: Vec<Option<Cause>> = Vec::new();
     let mut consequences = Vec::new();

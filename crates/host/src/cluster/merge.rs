@@ -64,6 +64,7 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
         let error = error.map(|it| missing_report(node, &it.error, &own.facts.name, &absence));
         error.into_iter().chain(node_problems(node, &own.facts.name, &lineages, &all))
     });
+    let of_nodes = of_nodes.chain(absence.too_old.iter().map(|node| unread_report(node)));
     let of_resources =
         all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence, &own.facts.name));
     let findings = match &own.facts.dismissal {
@@ -85,6 +86,12 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let (node, summary) = (own.facts.name.clone(), String::new());
     let view = ClusterView { schema: SCHEMA, node, unix_ms, level, summary, problems, causes, nodes, resources };
     ClusterView { summary: own.facts.dismissal.clone().unwrap_or_else(|| headline::summary(&view)), ..view }
+}
+
+/// The findings of a refused release cannot be read, and that must not look like health.
+fn unread_report(node: &str) -> Cause {
+    let finding = Finding::new(CauseName::ConfigurationDiffers, false, format!("the problems of {node} are unknown"));
+    Cause::of(&Finding { relation: Relation::Absence, ..finding }, None, None)
 }
 
 /// The only problem of a replaced or removed host. Any other would be judged by its outdated configuration.

@@ -14,9 +14,7 @@ impl Cause {
     pub fn lines(&self, width: usize, prepare: &dyn Fn(&str) -> String) -> Vec<String> {
         let mut lines = Vec::new();
         let mut add = |first: &str, rest: &str, text: &str| lines.extend(hang(first, rest, &prepare(text), width));
-        // A daemon of 1.0.0-rc.2 sends only the whole text.
-        let text = if self.summary.is_empty() { &self.problem.text } else { &self.summary };
-        let (deeper, summary) = (format!("{INDENT}  "), Problem { text: text.clone(), ..self.problem.clone() });
+        let (deeper, summary) = (format!("{INDENT}  "), Problem { text: self.summary.clone(), ..self.problem.clone() });
         add("! ", "  ", &format!("{summary} [{}]", self.name));
         if !self.detail.is_empty() {
             add(INDENT, INDENT, &self.detail);

@@ -37,6 +37,8 @@ use crate::net::{MessageReader, NetError};
 
 /// The field that holds the reason of a refusal.
 const REFUSAL: &str = "errmsg";
+/// The flag of a refusal whose cause is that the two nodes have different secrets.
+const OTHER_SECRET: &str = "other_secret";
 /// The field by which a client reports that it proved its previous secret, and is configured with a different one.
 const ANOTHER: &str = "another";
 /// The advice for key errors. `secret` is the keyword both in the short form and inside a `key` block.
@@ -97,7 +99,9 @@ impl SessionError {
     pub fn secrets_differ(&self) -> bool {
         match self {
             Self::PeerNotKeyed | Self::NotKeyedHere | Self::Mismatch => true,
-            Self::Refused(refusal) => refusal.str(REFUSAL).is_some_and(|text| SECRETS_DIFFER.read(text).0),
+            Self::Refused(refusal) => {
+                refusal.flag(OTHER_SECRET) || refusal.str(REFUSAL).is_some_and(|text| SECRETS_DIFFER.read(text).0)
+            }
             _ => false,
         }
     }
@@ -302,7 +306,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OpenSession<S> {
     async fn report_to_peer<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
         if let Some(why) = result.as_ref().err().and_then(SessionError::for_the_peer) {
             // Return the original error, whether or not the peer receives it.
-            let _ = self.put(&List::new().with_str(REFUSAL, &SECRETS_DIFFER.add_to(why))).await;
+            let _ = self
+                .put(&List::new().with_str(REFUSAL, &SECRETS_DIFFER.add_to(why)).with_flag(OTHER_SECRET, true))
+                .await;
             let _ = self.stream.shutdown().await;
         }
         result

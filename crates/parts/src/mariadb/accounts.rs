@@ -68,18 +68,12 @@ pub(super) fn create_check_user(session: &mut Session, setup: &ReplicaSetup) -> 
     })
 }
 
-/// Lets exactly these nodes replicate. Returns when no other node is connected. Only the accounts of the `direct` nodes
-/// work over the network; the others arrive through a tunnel.
-pub(super) fn admit(
-    session: &mut Session,
-    nodes: &BTreeSet<String>,
-    direct: &[String],
-    password: &str,
-) -> Result<(), Error> {
+/// Lets exactly these nodes replicate. Returns when no other node is connected. The accounts are local, because the
+/// nodes arrive through a tunnel.
+pub(super) fn admit(session: &mut Session, nodes: &BTreeSet<String>, password: &str) -> Result<(), Error> {
     let users: Vec<String> = nodes.iter().map(|node| user_of(node)).collect();
     let is_unwanted = |user: &str| user.starts_with(NODE_PREFIX) && !users.iter().any(|wanted| wanted == user);
-    let host_of = |node| if direct.contains(node) { "%" } else { "localhost" };
-    let accounts: Vec<String> = nodes.iter().map(|node| format!("'{}'@'{}'", user_of(node), host_of(node))).collect();
+    let accounts: Vec<String> = users.iter().map(|user| format!("'{user}'@'localhost'")).collect();
     for row in session.rows("SELECT User, Host FROM mysql.global_priv")? {
         let account = format!("{}@{}", quote(row.text("User")), quote(row.text("Host")));
         if row.text("User").starts_with(NODE_PREFIX) && !accounts.contains(&account) {
@@ -108,6 +102,6 @@ pub(super) fn admit(
 }
 
 pub(super) fn remove_all(session: &mut Session) -> Result<(), Error> {
-    admit(session, &BTreeSet::new(), &[], "")?;
+    admit(session, &BTreeSet::new(), "")?;
     session.run(&format!("DROP USER IF EXISTS {CHECK_USER}, {CHECK_USER}@localhost; DROP DATABASE IF EXISTS hastmon"))
 }

@@ -101,9 +101,8 @@ pub(super) fn sample(
         }
         session => session?,
     };
-    let wanted = format!("{COMPARED} port bind_address version event_scheduler ssl_cert tmpdir").replace(' ', "', '");
+    let wanted = format!("{COMPARED} port version event_scheduler ssl_cert tmpdir").replace(' ', "', '");
     let values = session.variables(&format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{wanted}')"))?;
-    note_wide_listening((line, &setup.resource), values.text("bind_address"), &mut extras);
     // A known lack is tested in each round, so that its warning ends with its remedy.
     if now() >= extras.cache_due || extras.cache_space.is_some() {
         (extras.cache_space, extras.cache_due) = (logs::cache_fault(line, &values), now() + CACHE_INTERVAL);
@@ -154,20 +153,6 @@ pub(super) fn sample(
     }
     *lock(shared) = Extras { is_locked_out: false, ..extras };
     Ok(Sample { memory, ..sample })
-}
-
-/// Warns of a server that 1.0.0-rc.2 has started on all addresses, against its settings.
-fn note_wide_listening((line, resource): (&Line, &str), bind_address: &str, extras: &mut Extras) {
-    const SUBJECT: &str = "bind_address";
-    if bind_address != "*" {
-        extras.risks.remove(SUBJECT);
-    } else if now() >= extras.cache_due {
-        let is_wider = line.load().is_ok_and(|settings| !settings.listens_everywhere());
-        let text = format!(
-            "it listens on all addresses, against its bind-address; run: hastmonctl apply --restart {resource}"
-        );
-        extras.risks.insert(SUBJECT, is_wider.then_some(text));
-    }
 }
 
 fn compared(instance: &Instance, session: &mut Session, values: &Row) -> Result<Sample, Error> {

@@ -20,8 +20,8 @@ const HEARING_TIME: Duration = Duration::from_secs(3);
 /// The receiver is stopped once neither the primary's server nor its helper has been heard for this long. Stopping it
 /// takes a second if the host is dead, and a promotion should not wait for that.
 pub(super) const SILENCE: Duration = Duration::from_secs(1);
-/// The time after which the primary's next address is tried.
-const NEXT_HOST_AFTER: Duration = Duration::from_secs(6);
+/// The time after which a replica that does not stream is attached again.
+const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(6);
 /// A standby that has not answered for this long is restarted.
 pub(super) const RESTART_AFTER: Duration = Duration::from_secs(60);
 /// A stop waits this long for a server that starts, and then kills it. SIGTERM during its start can hang it for ever.
@@ -378,8 +378,8 @@ fn follow(facts: &Facts<'_>, answer: &Answer<'_>, target: (&Upstream, Rebuild), 
         return decision.taking((seen.is_receiving() && answer.silent_for >= SILENCE).then_some(Step::Detach));
     };
     let acknowledges = order.chosen.as_deref() == Some(facts.node);
-    let is_stuck = !is_streaming && answer.silent_for >= NEXT_HOST_AFTER && !seen.has_backlog();
-    // The way to the primary changes with an upgrade of either node, and with the port of a tunnel.
+    let is_stuck = !is_streaming && answer.silent_for >= ATTACH_AGAIN_AFTER && !seen.has_backlog();
+    // The entrance of a tunnel gets another port if its earlier one is taken.
     let has_moved = is_attached
         && (seen.status.number("Master_Port") != u64::from(port)
             || !primary.hosts.iter().any(|host| host == seen.status.text("Master_Host")));
@@ -388,9 +388,7 @@ fn follow(facts: &Facts<'_>, answer: &Answer<'_>, target: (&Upstream, Rebuild), 
     } else if !order.admitted.contains(facts.node) {
         None
     } else if !is_attached || is_stuck || has_moved {
-        let later = primary.hosts.iter().skip_while(|host| *host != seen.status.text("Master_Host")).nth(1);
-        let host = later.filter(|_| is_attached).or(primary.hosts.first());
-        host.map(|host| Step::Attach(Source { host: host.clone(), port, server, acknowledges }))
+        primary.hosts.first().map(|host| Step::Attach(Source { host: host.clone(), port, server, acknowledges }))
     } else if !seen.is_receiving() {
         (seen.status.number("Last_IO_Errno") == 0 || answer.silent_for >= SILENCE)
             .then_some(Step::Reconnect { acknowledges })

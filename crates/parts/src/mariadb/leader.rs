@@ -61,7 +61,7 @@ impl Leader {
             peers,
             began: now,
             member_seen_at: now,
-            order: Order { id: first_id, compares_definitions: true, ..Order::default() },
+            order: Order { id: first_id, ..Order::default() },
             ..Self::default()
         }
     }

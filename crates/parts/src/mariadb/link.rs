@@ -60,8 +60,6 @@ pub(super) struct Order {
     pub(super) proof: Option<Proof>,
     /// A planned move waits for the confirmation of a test commit.
     pub(super) is_moving: bool,
-    /// The primary answers requests for definitions and partitions. It is always sent, and never read.
-    pub(super) compares_definitions: bool,
 }
 
 /// The latest message of one side, and its time.

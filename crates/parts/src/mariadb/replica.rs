@@ -138,7 +138,7 @@ pub(super) struct MariadbReplica {
 
 impl Replica for MariadbReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        let found = self.tunnels.route(goal, &self.evidence).and_then(|goal| self.try_step(&goal));
+        let found = self.tunnels.route(goal).and_then(|goal| self.try_step(&goal));
         let mut report =
             found.unwrap_or_else(|why| Report { state: CopyState::Failed, detail: Some(why), ..Report::default() });
         self.tunnels.explain(goal, &mut report);

@@ -18,7 +18,6 @@ use super::relay::{Backlog, find_backlog};
 use super::seal::Stamp;
 use super::{accounts, launch, log_end, risks};
 use crate::shared::replica::ReplicaSetup;
-use crate::shared::tunnel::ENTRANCE;
 
 /// The time that readers may keep a standby without a primary from applying its relay log.
 pub(super) const READER_GRACE: Duration = Duration::from_millis(500);
@@ -44,7 +43,7 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
         record = Record { server, standbys: vec![server], ..Record::new(&instance.node, Stage::Outside)? };
         instance.save(&record)?;
     }
-    accounts::admit(session, &BTreeSet::new(), &[], "")?;
+    accounts::admit(session, &BTreeSet::new(), "")?;
     if record.gap.is_some() || record.must_keep.is_some() || record.recovery_began.is_some() {
         record = check_recovery(instance, &Observation::read(session, false)?, record)?;
         instance.save(&record)?;
@@ -325,15 +324,13 @@ pub(super) fn attach(
         instance.save(&attached)?;
     }
     let Source { host, port, server, acknowledges } = source;
-    // A tunnel is encrypted already, and ends at a Unix socket, which satisfies `require_secure_transport`.
-    let is_direct = *host != ENTRANCE.to_string();
-    let uses_tls = u8::from(is_direct && session.row("SELECT @@have_ssl AS tls")?.is_on("tls"));
     stop(session, &History::default())?;
+    // A tunnel is encrypted already, and ends at a Unix socket, which satisfies `require_secure_transport`.
     session.run(&format!(
         "RESET SLAVE ALL; SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; \
          SET GLOBAL rpl_semi_sync_slave_enabled = {acknowledges}; \
          CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = '{}', MASTER_PASSWORD = {}, \
-         MASTER_SSL = {uses_tls}, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_DELAY = 0, \
+         MASTER_SSL = 0, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_DELAY = 0, \
          MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = {HEARTBEAT}; START SLAVE",
         quote(host),
         accounts::user_of(&instance.node),

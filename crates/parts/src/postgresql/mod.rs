@@ -316,7 +316,7 @@ impl PostgresqlReplica {
             Some(driver) => driver,
             None => Driver::new(self.server.instance()?, self.cluster.clone(), self.disk.clone()),
         };
-        let mut report = driver.step(&self.tunnels.route(goal, &self.evidence)?, &self.evidence)?;
+        let mut report = driver.step(&self.tunnels.route(goal)?, &self.evidence)?;
         self.tunnels.explain(goal, &mut report);
         if let Some((socket, account)) = driver.take_exit() {
             self.tunnels.set_exit(socket, account, None);

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_replica::Evidence;
 use rustix::process::Pid;
 
 use super::client::Client;
@@ -20,8 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) struct Access {
     pub(super) tunnels: Tunnels,
-    /// The server that was last prepared, and whether a peer lacked tunnels then.
-    prepared: Option<(Pid, bool)>,
+    /// The server that was last prepared.
+    prepared: Option<Pid>,
 }
 
 impl Access {
@@ -42,10 +41,8 @@ impl Access {
         &mut self,
         (instance, setup): (&Instance, &ReplicaSetup),
         (process, client): (Pid, &mut Client),
-        evidence: &Evidence,
     ) -> Result<(), String> {
-        let has_direct_peer = !evidence.direct_peers.is_empty();
-        if self.prepared == Some((process, has_direct_peer)) {
+        if self.prepared == Some(process) {
             return Ok(());
         }
         let [socket, user, own, _] = instance.access().map_err(|error| error.to_string())?;
@@ -58,8 +55,7 @@ impl Access {
         {
             // While `tls-replication` changes node by node, a replica may already come to the TLS port.
             let has_tls_port = self.tunnels.has_own_tls || client.setting("tls-port")?.is_some_and(|port| port != "0");
-            let rules =
-                [format!(">{own}"), format!(">{}", if has_direct_peer || has_tls_port { shared } else { &own })];
+            let rules = [format!(">{own}"), format!(">{}", if has_tls_port { shared } else { &own })];
             if client
                 .ask_if_allowed(&["ACL", "SETUSER", REPLICATION_USER, "resetpass", &rules[0], &rules[1]])?
                 .is_some()
@@ -69,7 +65,7 @@ impl Access {
             client.call_if_allowed(&["CONFIG", "SET", "masterauth", shared])?;
         }
         self.tunnels.set_exit(socket.into(), instance.storage()?.account(), replacement);
-        self.prepared = Some((process, has_direct_peer));
+        self.prepared = Some(process);
         Ok(())
     }
 }

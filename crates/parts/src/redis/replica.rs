@@ -96,7 +96,7 @@ pub struct RedisReplica {
 
 impl Replica for RedisReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        let goal = &match self.access.tunnels.route(&tls::with_usable_port(goal, &self.instance), &self.evidence) {
+        let goal = &match self.access.tunnels.route(&tls::with_usable_port(goal, &self.instance)) {
             Ok(goal) => goal,
             Err(why) => return self.last_with(CopyState::Failed, why),
         };
@@ -316,7 +316,7 @@ impl RedisReplica {
         let _ = self.history.save_before_writes();
         client.deadline = now() + TIMEOUT;
         let acted = disk_fault(&mut client, &info).and_then(|disk| {
-            self.access.update((&self.instance, &self.setup), (main, &mut client), &self.evidence)?;
+            self.access.update((&self.instance, &self.setup), (main, &mut client))?;
             self.last.disk = disk;
             self.act(goal, keeper, &mut client, &info)
         });

@@ -2,7 +2,7 @@
 //! supplies the [`Transport`], which authenticates the peer and encrypts the bytes.
 
 use std::collections::BTreeMap;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -174,8 +174,15 @@ struct InProcess {
 }
 
 impl Transport for InProcess {
-    fn carry(&self, _: &str, _: TcpStream, _: Duration) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
+    fn carry(&self, peer: &str, local: TcpStream, _: Duration) -> io::Result<()> {
+        let exit = self.all.get(peer).and_then(Services::exit).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let server = (exit.connect)()?;
+        local.set_nodelay(true)?;
+        std::thread::scope(|scope| {
+            scope.spawn(|| (io::copy(&mut &local, &mut &server), server.shutdown(Shutdown::Both)));
+            let _ = (io::copy(&mut &server, &mut &local), local.shutdown(Shutdown::Both));
+        });
+        Ok(())
     }
 
     fn connect(&self, peer: &str, service: &str) -> Result<Stream, ConnectError> {

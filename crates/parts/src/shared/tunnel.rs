@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Evidence, Goal, Report};
+use hastmon_replica::{CopyState, Goal, Report};
 use hastmon_sys::account::Account;
 use hastmon_sys::files::{self, Replace, replace_file};
 use hastmon_sys::program::sleep;
@@ -20,7 +20,7 @@ use super::job::Job;
 use super::replica::ReplicaSetup;
 
 /// The address of all entrances.
-pub(crate) const ENTRANCE: Ipv4Addr = Ipv4Addr::LOCALHOST;
+const ENTRANCE: Ipv4Addr = Ipv4Addr::LOCALHOST;
 /// The time after which a stream gives up a silent network, and tries all networks again.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 /// The file with the port of each entrance. With the same port, a server notices no restart of the replica helper.
@@ -54,11 +54,10 @@ impl Tunnels {
     }
 
     /// The goal, with an entrance as the address of its primary.
-    pub(crate) fn route(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Goal, String> {
+    pub(crate) fn route(&mut self, goal: &Goal) -> Result<Goal, String> {
         let mut goal = goal.clone();
         if let Goal::Follow { primary, .. } = &mut goal
             && !self.has_own_tls
-            && !evidence.direct_peers.contains(&primary.member.node)
         {
             let port = match self.entrances.get(&primary.member.node) {
                 Some(entrance) => entrance.port,

@@ -242,8 +242,6 @@ impl Cluster {
             let has_spare = self.has_spare && self.primary == Some(index);
             let mut evidence =
                 Evidence { coverage, has_spare, wants_checkpoint: self.is_moving, ..Evidence::default() };
-            // Tunnels need daemons.
-            evidence.direct_peers = NAMES.map(String::from).to_vec();
             (evidence.acknowledged, evidence.disputed_after) = (self.acknowledged, self.disputed_after);
             let goal = match self.primary.map(|primary| &self.nodes[primary]) {
                 _ if !self.nodes[index].is_on => continue,

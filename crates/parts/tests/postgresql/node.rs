@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use hastmon_parts::channel::Channel;
 use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::{Part as _, PartState};
@@ -17,6 +18,12 @@ use nix::unistd::{User, geteuid};
 use tempfile::TempDir;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+thread_local! {
+    /// The nodes of one test reach each other, and no others.
+    static CHANNELS: [Channel; 3] = Channel::in_process(NAMES);
+}
 
 pub(crate) struct Node {
     name: &'static str,
@@ -162,7 +169,7 @@ impl Node {
 
     fn step(&mut self) {
         let replica = self.replica.get_or_insert_with(|| {
-            let peers = ["a", "b", "c"].into_iter().filter(|peer| *peer != self.name);
+            let peers = NAMES.into_iter().filter(|peer| *peer != self.name);
             let peers = peers.map(|peer| (peer.to_owned(), vec!["127.0.0.1".to_owned()])).collect();
             let setup = ReplicaSetup {
                 resource: "db".to_owned(),
@@ -175,15 +182,13 @@ impl Node {
                 synchronous: self.is_synchronous,
                 password: Some("pass:word".to_owned()),
                 launcher: || unreachable!(),
-                channel: hastmon_parts::channel::Channel::default(),
+                channel: CHANNELS.with(|all| all[NAMES.iter().position(|name| *name == self.name).unwrap()].clone()),
             };
             PostgresqlReplica::new(self.part.clone(), setup)
         });
         let coverage = Some(Coverage { since: Position::default(), lossless_since: Some(Position::default()) });
         let (confirmed, acknowledged, disputed_after) = (self.confirmed, self.acknowledged, self.disputed_after);
-        // Tunnels need daemons.
-        let direct = Evidence { direct_peers: ["a", "b", "c"].map(String::from).to_vec(), ..Evidence::default() };
-        replica.set_evidence(&Evidence { coverage, confirmed, acknowledged, disputed_after, ..direct });
+        replica.set_evidence(&Evidence { coverage, confirmed, acknowledged, disputed_after, ..Evidence::default() });
         let report = replica.step(&self.goal);
         if (report.state, &report.detail) != (self.report.state, &self.report.detail) {
             println!("{}: {:?} {:?}", self.name, report.state, report.detail);

@@ -155,6 +155,9 @@ impl Daemon {
                 );
                 step.close(conn);
             }
+            Some(_) | None if auth.client.is_local() => {
+                step.reply(conn, reply.with_str("version", crate::wire::VERSION))
+            }
             Some(_) | None => step.reply(conn, reply),
         }
     }

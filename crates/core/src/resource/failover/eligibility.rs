@@ -3,7 +3,7 @@
 use alloc::string::String;
 
 use crate::config::Program;
-use crate::eligibility::{self, Eligibility, HostFacts, Members};
+use crate::eligibility::{self, Eligibility, HostFacts};
 use crate::event::{Event, StaysSecondary};
 use crate::lease::timing::complaints_needed;
 use crate::readiness::NoFailover;
@@ -107,10 +107,7 @@ impl Supervisor {
     /// The supervisor's inputs to the [eligibility test](crate::eligibility).
     pub(in crate::resource) fn host_facts(&self, now: Instant) -> HostFacts {
         let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.carryover.has_checked_parts;
-        let mut copy = self.copy_facts(now);
-        if copy.members == Members::OnlyThisCopy && self.inbound.has_peer_without_pins() {
-            copy.members = Members::Undecided;
-        }
+        let copy = self.copy_facts(now);
         HostFacts {
             restriction: self.why_barred(),
             parts: self.parts_fault().or_else(|| self.routes.denial(&self.facts())),

@@ -118,11 +118,6 @@ impl Inbound {
         found
     }
 
-    /// Whether a connected node does not expect pins for the only in-sync copy, and so would not follow O4.
-    pub(crate) fn has_peer_without_pins(&self) -> bool {
-        self.connected().filter_map(|peer| peer.shared.as_ref()).any(SharedSettings::has_earlier_default)
-    }
-
     /// Whether a connected node that can run the resource has other parts for it than this node.
     pub(crate) fn have_other_parts(&self, settings: &Resource) -> bool {
         let has_parts = |shared: &SharedSettings| shared.iter().any(|(name, _)| name.starts_with(PARTS));

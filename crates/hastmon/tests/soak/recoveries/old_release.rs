@@ -4,7 +4,7 @@ use hastmon_core::wire::last_release::LAST_RELEASE;
 use hastmon_harness::cluster::install_programs;
 use hastmon_harness::cluster::report::Finding;
 use hastmon_harness::programs;
-use hastmon_harness::released::{OLDER, altered_programs, latest};
+use hastmon_harness::released::{altered_programs, latest, older};
 use hastmon_harness::time::pause;
 
 use super::{BEYOND_LEASE, await_ok, await_write_on, gather, lose, require, unwrapped};
@@ -17,7 +17,7 @@ pub(super) fn boot_the_standby(scene: &mut Scene, case: &mut Case) -> Result<(),
     let Some(release) = latest() else { return Ok(()) };
     let (cluster, [primary, standby]) = (scene.cluster, gather(scene, "db")?);
     let directory = tempfile::tempdir().unwrap();
-    install_programs(standby, &altered_programs(release, directory.path(), LAST_RELEASE, OLDER));
+    install_programs(standby, &altered_programs(release, directory.path(), LAST_RELEASE, older()));
     lose(cluster, case, &[standby]);
     cluster.mend();
     let cause = format!("hastmon on {} is too old", standby.name);

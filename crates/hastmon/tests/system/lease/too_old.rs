@@ -9,7 +9,7 @@ mod released {
     use hastmon_core::wire::last_release::LAST_RELEASE;
     use hastmon_harness::lab::Lab;
     use hastmon_harness::process;
-    use hastmon_harness::released::{OLDER, altered_programs, latest, program_of};
+    use hastmon_harness::released::{altered_programs, latest, older, program_of};
     use hastmon_harness::time::{assert_stays, wait_for};
 
     use crate::lease::{plan, wait_field, wait_line};
@@ -51,19 +51,27 @@ mod released {
     fn upgrade_names_each_old_daemon_and_changes_nothing() {
         let Some(release) = latest() else { return };
         let lab = plan(&["a", "b", "w"]).loopback();
-        let old = altered(&lab, release, LAST_RELEASE, OLDER);
+        let old = altered(&lab, release, LAST_RELEASE, older());
         start_replaced(&lab, "a", &program_of(release, "hastmon"));
         ["b", "w"].into_iter().for_each(|node| start_replaced(&lab, node, &old));
         run_on_a(&lab);
-        assert_refused(&lab, "a", &format!("b runs hastmon {OLDER}, w runs hastmon {OLDER}"));
-        assert_refused(&lab, "b", &format!("this node runs hastmon {OLDER}"));
+        assert_refused(&lab, "a", &format!("b runs hastmon {0}, w runs hastmon {0}", older()));
+        assert_refused(&lab, "b", &format!("this node runs hastmon {}", older()));
+
+        // The findings of an old daemon cannot be read, so it must not look healthy.
+        for command in [&["status"][..], &["status", "--probe"], &["cluster"], &["cluster", "--probe"]] {
+            let output = lab.ctl("b", command);
+            let text = format!("{}{}", output.stdout, output.stderr);
+            assert!(output.code != 0 && text.contains("too old for hastmonctl"), "{command:?}: {output:?}");
+        }
+        assert_eq!(lab.ctl("a", &["status"]).code, 0);
     }
 
     #[test]
     fn upgrade_asks_for_a_switchover_while_the_worker_is_old() {
         let Some(release) = latest() else { return };
         let lab = plan(&["a", "b", "w"]).loopback();
-        lab.start_program("a", &altered(&lab, release, LAST_RELEASE, OLDER));
+        lab.start_program("a", &altered(&lab, release, LAST_RELEASE, older()));
         ["b", "w"].into_iter().for_each(|node| lab.start_program(node, &program_of(release, "hastmon")));
         run_on_a(&lab);
         lab.kill("a");
@@ -79,7 +87,7 @@ mod released {
     fn old_worker_without_a_standby_does_not_prevent_the_upgrade() {
         let Some(release) = latest() else { return };
         let lab = plan(&["a"]).loopback();
-        lab.start_program("a", &altered(&lab, release, LAST_RELEASE, OLDER));
+        lab.start_program("a", &altered(&lab, release, LAST_RELEASE, older()));
         lab.role("a", "primary");
         lab.wait_status("a", "primary", "run");
         lab.kill("a");
@@ -112,7 +120,7 @@ mod released {
     fn new_node_neither_joins_nor_disturbs_an_old_cluster() {
         let Some(release) = latest() else { return };
         let lab = plan(&["a", "b", "w"]).loopback();
-        let old = altered(&lab, release, LAST_RELEASE, OLDER);
+        let old = altered(&lab, release, LAST_RELEASE, older());
         lab.nodes().for_each(|node| lab.start_program(node, &old));
         run_on_a(&lab);
         lab.power_off("b");

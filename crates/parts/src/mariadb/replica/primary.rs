@@ -49,8 +49,6 @@ pub(super) struct Primary {
     /// The result of the last admission, unless another is running.
     admitted: Option<Result<BTreeSet<String>, String>>,
     admitted_at: Duration,
-    /// The nodes that the last admission has given access over the network.
-    direct_peers: Vec<String>,
     acknowledgements: Unchanged<(bool, u64)>,
     stalled_for: Duration,
     surplus: Unchanged<bool>,
@@ -81,7 +79,6 @@ impl Primary {
             admission: None,
             admitted: None,
             admitted_at: Duration::ZERO,
-            direct_peers: Vec::new(),
             acknowledgements: Unchanged::default(),
             stalled_for: Duration::ZERO,
             surplus: Unchanged::default(),
@@ -176,7 +173,7 @@ impl Primary {
             (self.leader.order.proof, self.leader.order.is_moving) = (self.prover.proofs.latest(), is_moving);
             // Behind a commit that hangs here, the replica would appear stalled, and leave the set when it is needed most.
             let hangs_here = self.prover.proofs.is_overdue(now()) && !progress.0;
-            let leader = self.lead(wait_for, &evidence.direct_peers, seen);
+            let leader = self.lead(wait_for, seen);
             report.leader = (!hangs_here).then_some(leader);
         }
         report.needs_checkpoint = !self.prover.proofs.allows_move();
@@ -202,7 +199,7 @@ impl Primary {
         }
     }
 
-    fn lead(&mut self, wait_for: &[Member], direct: &[String], seen: &Observation) -> LeaderReport {
+    fn lead(&mut self, wait_for: &[Member], seen: &Observation) -> LeaderReport {
         // A transaction has its number before it is on disk. It is there once all statements of that time have ended.
         if let Some((end, _)) = self.syncing.take_if(|(_, at)| seen.oldest_statement.is_some_and(|began| began > *at)) {
             self.synced = end;
@@ -236,15 +233,14 @@ impl Primary {
         let is_denied = statuses.values().any(|(at, status)| status.is_denied && *at > self.admitted_at);
         let is_due = match &self.admitted {
             None => self.admission.is_none(),
-            Some(_) if self.direct_peers != direct => true,
             Some(Ok(admitted)) => *admitted != wanted || (may_repeat && (is_denied || seen.counter("clients") > 1)),
             Some(Err(_)) => may_repeat,
         };
         if is_due {
-            let (instance, password, direct) = (self.instance.clone(), self.password.clone(), direct.to_vec());
-            (self.admitted, self.direct_peers) = (None, direct.clone());
+            let (instance, password) = (self.instance.clone(), self.password.clone());
+            self.admitted = None;
             self.admission = Some(Job::start(move || {
-                accounts::admit(&mut instance.connect(TIMEOUT)?, &wanted, &direct, &password)?;
+                accounts::admit(&mut instance.connect(TIMEOUT)?, &wanted, &password)?;
                 Ok(wanted)
             }));
         }
