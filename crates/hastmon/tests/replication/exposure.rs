@@ -21,11 +21,15 @@ fn listen_on_loopback(node: &Machine) {
          sed -i 's/^bind .*/bind 127.0.0.1\\nuser default on nopass ~* \\&* +@all/' {}
          [ ! -e {DATA} ] || sed -i /^listen_addresses/d {DATA}/postgresql.conf
          # So much memory delays the server between its pid file and its ports.
-         [ ! -e {DATA} ] || echo 'shared_buffers = 4GB' >>{DATA}/postgresql.conf
-         iptables -w -I INPUT -i eth0 -m string --algo bm --string {ROW}",
+         [ ! -e {DATA} ] || echo 'shared_buffers = 4GB' >>{DATA}/postgresql.conf",
         shop::OPTION_FILE,
         redis::CONFIG
     ));
+    count_readable_packets(node);
+}
+
+fn count_readable_packets(node: &Machine) {
+    node.shell(&format!("iptables -w -I INPUT -i eth0 -m string --algo bm --string {ROW}"));
 }
 
 fn listeners(node: &Machine, port: u16) -> Vec<String> {
@@ -59,6 +63,59 @@ fn replicate_row(cluster: &Cluster, number: u32) {
             ])
         };
         wait_for("the row arrives", || read().is_ok_and(|rows| rows.concat() == [ROW; 3]));
+    }
+}
+
+#[track_caller]
+fn assert_no_row_was_readable(cluster: &Cluster) {
+    for node in cluster.site.nodes() {
+        assert_eq!(readable_packets(node), "0", "readable packets on {}", node.name);
+    }
+    // A client's own statement is readable, which shows that the rule counts.
+    let mut client = cluster.connect("w", address("db")).unwrap();
+    client.query(&format!("SELECT '{ROW}'")).unwrap();
+    assert_eq!(readable_packets(cluster.site.holder("db").unwrap()), "1");
+}
+
+mod released {
+    use hastmon_harness::cluster::install_programs;
+    use hastmon_harness::programs;
+    use hastmon_harness::released::{latest, program_of};
+
+    use super::*;
+
+    fn upgrade(cluster: &Cluster, node: &str) {
+        let daemon = cluster.daemon(node).unwrap();
+        install_programs(cluster.site.machine(node), &programs::directory());
+        assert_eq!(cluster.order(node, "leave"), Some(0));
+        wait_for("the daemon has restarted", || cluster.daemon(node).is_some_and(|pid| pid != daemon));
+        cluster.wait_until_healthy();
+    }
+
+    #[test]
+    fn no_row_crosses_the_network_unencrypted_during_a_rolling_upgrade() {
+        let Some(release) = latest() else { return };
+        let Some(mut cluster) = Cluster::create(&Settings::new(PAIR, &["db", "shop", "cache"])) else { return };
+        let old = program_of(release, "hastmon");
+        cluster.site.members().for_each(|member| install_programs(member, old.parent().unwrap()));
+        cluster.site.nodes().for_each(count_readable_packets);
+        cluster.launch();
+        let cluster = &cluster;
+        replicate_row(cluster, 1);
+
+        upgrade(cluster, "w");
+        upgrade(cluster, "b");
+        replicate_row(cluster, 2);
+        // Each server is now a primary on one release, and then on the other.
+        for (resource, _) in SERVERS {
+            assert_eq!(cluster.order("b", &format!("switchover {resource}")), Some(0));
+        }
+        cluster.wait_until_healthy();
+        replicate_row(cluster, 3);
+
+        upgrade(cluster, "a");
+        replicate_row(cluster, 4);
+        assert_no_row_was_readable(cluster);
     }
 }
 
@@ -96,11 +153,7 @@ mod slow {
         }
         cluster.wait_until_healthy();
         replicate_row(cluster, 3);
-        assert!(cluster.site.nodes().all(|node| readable_packets(node) == "0"));
-        // A client's own statement is readable, which shows that the rule counts.
-        let mut client = cluster.connect("w", address("db")).unwrap();
-        client.query(&format!("SELECT '{ROW}'")).unwrap();
-        assert_eq!(readable_packets(cluster.site.holder("db").unwrap()), "1");
+        assert_no_row_was_readable(cluster);
 
         let first = cluster.site.machine("a");
         first.save(CONFIG, &first.read(CONFIG).replace("resource db {", "resource db {\naddress 10.79.0.200/24"));
