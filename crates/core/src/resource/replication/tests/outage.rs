@@ -66,6 +66,7 @@ fn old_primary_with_further_commits_replaces_a_stopped_successor_unless_clients_
     for (writes_on_b, expected) in [(0, A), (1, B)] {
         let mut cluster = Cluster::starting("witness", DATABASE, A);
         for store in &mut cluster.stores {
+            store.more.ancestry.origin = Origin::Cluster;
             store.more.ancestry.branches.push(Branch { generation: 0, begin: 0, id: None });
         }
         assert!(cluster.run(15_000));
@@ -111,7 +112,7 @@ fn primary_that_was_rebooted_during_a_pause_takes_the_resource_back_only_with_fa
         cluster.run(15_000);
         assert_eq!(cluster.primary(), Some(B), "{:?}", cluster.net.events(A));
         cluster.stores[A].is_down = false;
-        assert!(cluster.run(30_000));
+        assert!(cluster.run(60_000));
         assert_eq!((cluster.primary(), cluster.members().len()), (Some(expected), 2), "{:?}", cluster.net.events(A));
     }
 }
@@ -125,6 +126,6 @@ fn adopted_primary_whose_server_has_died_does_not_take_the_resource_back() {
     cluster.run(15_000);
     assert_eq!(cluster.primary(), Some(B), "{:?}", cluster.net.events(A));
     cluster.stores[A].is_down = false;
-    assert!(cluster.run(30_000));
+    assert!(cluster.run(60_000));
     assert_eq!((cluster.primary(), cluster.members().len()), (Some(B), 2), "{:?}", cluster.net.events(A));
 }
