@@ -1,10 +1,10 @@
-//! The sequence for a node whose release is too old.
+//! The sequences for a node of the last release, and for one whose release is too old.
 
 use hastmon_core::wire::last_release::LAST_RELEASE;
 use hastmon_harness::cluster::install_programs;
 use hastmon_harness::cluster::report::Finding;
 use hastmon_harness::programs;
-use hastmon_harness::released::{altered_programs, latest, older};
+use hastmon_harness::released::{altered_programs, latest, older, program_of};
 use hastmon_harness::time::pause;
 
 use super::{BEYOND_LEASE, await_ok, await_write_on, gather, lose, require, unwrapped};
@@ -28,4 +28,27 @@ pub(super) fn boot_the_standby(scene: &mut Scene, case: &mut Case) -> Result<(),
     lose(cluster, case, &[standby]);
     cluster.mend();
     await_ok(cluster, primary.name)
+}
+
+/// The standby returns from a power loss with the last release. Each release must then take over from the other.
+pub(super) fn fail_over_between_releases(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let Some(release) = latest() else { return Ok(()) };
+    let (cluster, [new, old]) = (scene.cluster, gather(scene, "db")?);
+    install_programs(old, program_of(release, "hastmon").parent().unwrap());
+    old.sync();
+    lose(cluster, case, &[old]);
+    cluster.mend();
+    await_ok(cluster, new.name)?;
+
+    lose(cluster, case, &[new]);
+    await_write_on(cluster, "db", old)?;
+    cluster.mend();
+    await_ok(cluster, new.name)?;
+
+    install_programs(old, &programs::directory());
+    old.sync();
+    lose(cluster, case, &[old]);
+    await_write_on(cluster, "db", new)?;
+    cluster.mend();
+    await_ok(cluster, new.name)
 }
