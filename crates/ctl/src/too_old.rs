@@ -173,3 +173,28 @@ pub(crate) fn version_of(program: &Path) -> io::Result<String> {
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::replication::{CopyDetail, ReplicationDetail};
+    use hastmon_core::types::State;
+    use hastmon_replica::Warning;
+
+    use super::*;
+    use crate::view::tests::entry;
+
+    #[test]
+    fn server_that_listens_on_all_addresses_is_named_before_the_upgrade() {
+        let obstacle = |subject: &str| {
+            let warning = Warning { kind: WarningKind::Setting, subject: subject.into(), text: String::new() };
+            let copy = CopyDetail { node: "b".into(), warnings: vec![warning], ..CopyDetail::default() };
+            let mut shop = entry("shop", State::Run, Some("b"), &[]);
+            let detail = shop.outcome.as_mut().unwrap().detail.as_mut().unwrap();
+            detail.replication = Some(ReplicationDetail { copies: vec![copy], ..ReplicationDetail::default() });
+            wide_server(&[shop])
+        };
+        let text = obstacle("bind_address").unwrap();
+        assert!(text.contains("MariaDB on b") && text.ends_with("hastmonctl apply --restart shop"), "{text}");
+        assert_eq!(obstacle("login"), None);
+    }
+}
