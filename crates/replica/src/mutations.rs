@@ -1,7 +1,6 @@
 //! Names for the rules of the gate. A build with the feature `mutations` can disable a rule, to show that the simulator
 //! detects the resulting loss. The rules of the lease use the same switch.
 
-#[cfg(feature = "mutations")]
 use core::sync::atomic::{AtomicU64, Ordering};
 
 /// A rule of [`authorize`](crate::authorize). The numbers below these belong to the rules of the lease.
@@ -32,21 +31,12 @@ pub(crate) fn holds(rule: GateRule, condition: bool) -> bool {
     condition || is_disabled(rule as u8)
 }
 
-#[cfg(feature = "mutations")]
 static DISABLED: AtomicU64 = AtomicU64::new(0);
 
-/// Whether the rule with this number is disabled. Always false in this build.
-#[cfg(not(feature = "mutations"))]
-#[inline]
-pub const fn is_disabled(_: u8) -> bool {
-    false
-}
-
-/// Whether the rule with this number is disabled.
-#[cfg(feature = "mutations")]
+/// Whether the rule with this number is disabled. Always false without the feature.
 #[inline]
 pub fn is_disabled(rule: u8) -> bool {
-    DISABLED.load(Ordering::Relaxed) & (1 << rule) != 0
+    cfg!(feature = "mutations") && DISABLED.load(Ordering::Relaxed) & (1 << rule) != 0
 }
 
 /// Disables the rules with these numbers and enables all others, for the whole process.
