@@ -177,6 +177,7 @@ impl Transport for InProcess {
     fn carry(&self, peer: &str, local: TcpStream, _: Duration) -> io::Result<()> {
         let exit = self.all.get(peer).and_then(Services::exit).ok_or(io::ErrorKind::ConnectionRefused)?;
         let server = (exit.connect)()?;
+        server.set_nonblocking(false)?;
         local.set_nodelay(true)?;
         std::thread::scope(|scope| {
             scope.spawn(|| (io::copy(&mut &local, &mut &server), server.shutdown(Shutdown::Both)));
