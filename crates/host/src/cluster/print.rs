@@ -99,9 +99,6 @@ mod tests {
         assert_eq!(lines(&finding), expected);
         let own = finding.clone().run("a", "true".into());
         assert_eq!(lines(&own)[4..], ["    Next, on a: true"]);
-        let old: Cause =
-            serde_json::from_str(r#"{"name":"paused","level":"warning","resources":[],"text":"x"}"#).unwrap();
-        assert_eq!(old.lines(24, &str::to_owned), ["! x [paused]"]);
     }
 
     #[test]

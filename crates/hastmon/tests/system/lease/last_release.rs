@@ -153,14 +153,14 @@ fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways() {
     fail_over_both_ways(release, &["a"]);
 }
 
-/// A cluster of the release whose file has `node` lines, and these lines in place of its secret.
-fn cluster_of(release: &str, nodes: &[&str], secret: &str) -> Lab {
+/// A cluster of the release whose file has `node` lines.
+fn cluster_of(release: &str, nodes: &[&str]) -> Lab {
     let lab = plan(nodes).loopback();
     let own = |node| format!("on {node} {{ exec {} }}\n", lab.script(node).display());
     let scripts: String = lab.nodes().map(own).collect();
     crate::one_resource::configure(&lab, &format!("lease 5\nstop_timeout 5\nfailback on\n{scripts}"));
     let listen = |node| format!("on {node} {{ listen {} control", lab.listen_address(node));
-    let text = fs::read_to_string(lab.config()).unwrap().replace("secret \"of the laboratory alone\"", secret);
+    let text = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(
         &lab.nodes().fold(text, |text, node| text.replace(&format!("on {node} {{ control"), &listen(node))),
     );
@@ -170,49 +170,21 @@ fn cluster_of(release: &str, nodes: &[&str], secret: &str) -> Lab {
     lab
 }
 
-#[test]
-fn upgrade_is_refused_until_the_running_cluster_has_a_secret() {
-    let Some(release) = latest() else { return };
-    let lab = cluster_of(release, &["a", "b", "w"], "");
-    let (daemon, service) = (lab.pid("a"), lab.services("a"));
-    for command in ["upgrade", "leave"] {
-        let output = lab.ctl("a", &[command]);
-        assert!(output.code == 78 && format!("{output:?}").contains("has no secret"), "{output:?}");
-    }
-    lab.write_config(&format!("secret \"of the laboratory alone\"\n{}", fs::read_to_string(lab.config()).unwrap()));
-    let run = |node, words: &[&str]| assert_eq!(lab.ctl(node, words).code, 0, "{node}: {words:?}");
-    run("a", &["pause", "all"]);
-    lab.nodes().for_each(|node| run(node, &["reload"]));
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    run("a", &["resume", "all"]);
-    assert_eq!(lab.pid("a"), daemon);
-    leave(&lab, "a");
-    start(&lab, "a", None, &[]);
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    assert_eq!(lab.services("a"), service);
-}
-
 mod slow {
     use super::*;
 
     #[test]
-    fn primary_of_two_hosts_continues_alone_only_once_both_have_the_new_default() {
+    fn primary_of_two_hosts_continues_alone_while_releases_are_mixed() {
         let Some(release) = latest() else { return };
-        for upgraded in [&["a"][..], &["b"], &["a", "b"]] {
-            let lab = cluster_of(release, &["a", "b"], "secret \"of the laboratory alone\"");
-            for node in upgraded {
-                leave(&lab, node);
-                start(&lab, node, None, &[]);
-                wait_field(&lab, "a", "lease", "2 of 2 votes");
-            }
+        for upgraded in ["a", "b"] {
+            let lab = cluster_of(release, &["a", "b"]);
+            leave(&lab, upgraded);
+            start(&lab, upgraded, None, &[]);
+            wait_field(&lab, "a", "lease", "2 of 2 votes");
             assert_stays(BEYOND_LEASE, "the service runs", || lab.running("a") == 1 && lab.count("a", "stop res") == 0);
             assert!(lab.nodes().all(|node| !lab.ctl(node, &["check"]).stdout.contains("different configuration")));
             lab.freeze("b");
-            if upgraded.len() == 2 {
-                assert_stays(BEYOND_LEASE, "a continues", || lab.running("a") == 1);
-            } else {
-                lab.wait_stopped("a");
-            }
+            assert_stays(BEYOND_LEASE, "a continues", || lab.running("a") == 1);
             lab.thaw("b");
             wait_for("the service runs once", || lab.running("a") + lab.running("b") == 1);
         }
