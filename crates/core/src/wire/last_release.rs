@@ -12,8 +12,6 @@
 //! | The empty field `Survey::settings` | `left-behind/lib.rs` |
 //! | The flag `sends_moments` | `directory/engine/wire.rs` |
 //! | `is_moment` in a redo record, for a downgrade | `directory/engine/redo.rs` |
-//!
-//! In `ctl/too_old.rs`, `wide_server` reads a warning that only the last release gives, and goes at the same time.
 
 use alloc::format;
 use alloc::string::String;

@@ -47,6 +47,8 @@ pub(super) struct Extras {
     /// The server may have been given back, so hastmon must not create its table and accounts again.
     only_observes: bool,
     risks: BTreeMap<&'static str, Option<String>>,
+    /// The warning of a server that listens on more addresses than its settings allow.
+    wide_listening: Option<String>,
     upkeep_failed_since: Option<Duration>,
     unreached: Vec<(String, String)>,
     peers_due: Duration,
@@ -74,6 +76,10 @@ impl Extras {
     pub(super) fn complete(&self, report: &mut Report, ports: &[(String, u16)]) {
         let unreached = self.unreached.iter().filter(|(node, _)| ports.iter().any(|(running, _)| running == node));
         report.audit.unreached = unreached.cloned().collect();
+        // A standby shows the same data as its primary.
+        if let Some(text) = self.wide_listening.clone() {
+            report.add_warning(Warning { kind: WarningKind::Setting, subject: "bind_address".to_owned(), text });
+        }
         for (subject, text) in &self.risks {
             if let Some(text) = text.clone().filter(|_| report.state == CopyState::Writable) {
                 report.add_warning(Warning { kind: WarningKind::Setting, subject: (*subject).to_owned(), text });
@@ -101,8 +107,9 @@ pub(super) fn sample(
         }
         session => session?,
     };
-    let wanted = format!("{COMPARED} port version event_scheduler ssl_cert tmpdir").replace(' ', "', '");
+    let wanted = format!("{COMPARED} port bind_address version event_scheduler ssl_cert tmpdir").replace(' ', "', '");
     let values = session.variables(&format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{wanted}')"))?;
+    note_wide_listening((line, setup), values.text("bind_address"), is_primary, &mut extras);
     // A known lack is tested in each round, so that its warning ends with its remedy.
     if now() >= extras.cache_due || extras.cache_space.is_some() {
         (extras.cache_space, extras.cache_due) = (logs::cache_fault(line, &values), now() + CACHE_INTERVAL);
@@ -153,6 +160,25 @@ pub(super) fn sample(
     }
     *lock(shared) = Extras { is_locked_out: false, ..extras };
     Ok(Sample { memory, ..sample })
+}
+
+/// A server keeps the addresses of its launch, and outlives both an edit of its settings and an upgrade of hastmon.
+fn note_wide_listening(
+    (line, setup): (&Line, &ReplicaSetup),
+    bind_address: &str,
+    is_primary: bool,
+    extras: &mut Extras,
+) {
+    if bind_address != "*" {
+        extras.wide_listening = None;
+    } else if now() >= extras.cache_due {
+        let is_wider = line.load().is_ok_and(|settings| !settings.listens_everywhere());
+        let ReplicaSetup { resource, node, .. } = setup;
+        let remedy =
+            if is_primary { format!("restart {resource}") } else { format!("replica restart {resource} {node}") };
+        extras.wide_listening = is_wider
+            .then(|| format!("it listens on all addresses, against its bind-address; run: hastmonctl {remedy}"));
+    }
 }
 
 fn compared(instance: &Instance, session: &mut Session, values: &Row) -> Result<Sample, Error> {

@@ -185,6 +185,22 @@ mod slow {
     use super::*;
 
     #[test]
+    fn primary_and_standby_that_listen_against_their_settings_are_named() {
+        let Some(mut cluster) = Cluster::new(2) else { return };
+        let bind =
+            |node: &Node, address: &str| node.shell(&format!("sed -i '/^bind-address=/s/=.*/={address}/' my.cnf"));
+        cluster.nodes.iter().for_each(|node| _ = bind(node, "*"));
+        cluster.start();
+        assert!(!cluster.nodes.iter().any(|node| node.says("against its bind-address")));
+        for (index, remedy) in [(A, "hastmonctl restart db"), (B, "hastmonctl replica restart db")] {
+            bind(&cluster.nodes[index], "127.0.0.1");
+            // A new helper reads the settings at once.
+            cluster.nodes[index].replica = None;
+            cluster.until(index, |node| node.says(&format!("against its bind-address; run: {remedy}")));
+        }
+    }
+
+    #[test]
     fn obstacles_to_a_clone_or_a_failover_are_named() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         cluster.nodes[A].sql(
