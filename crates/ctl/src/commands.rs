@@ -28,7 +28,7 @@ use crate::replication;
 use crate::replies::{exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply};
 use crate::setup::deploy;
 use crate::shorten;
-use crate::too_old::{status_and_version, trusted};
+use crate::too_old::{status_and_version, with_version_checked};
 use crate::view;
 use crate::waiting::{self, Wait};
 use crate::watch::WatchOptions;
@@ -321,7 +321,7 @@ fn report_waiting(control: &Path, names: &[String]) {
 fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, ControlError> {
     let request = Request::Status { resources: names.to_vec() };
     let control = control_in_use(args)?;
-    let reply = trusted(&control, query(&control, &request, status_and_version)?)?;
+    let reply = with_version_checked(&control, query(&control, &request, status_and_version)?);
     let code = match &reply {
         Reply::Entries(entries) if json => {
             print(&format!("{:#}\n", hastmon_host::cluster::status::json(entries)))?;
@@ -334,7 +334,8 @@ fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, Co
 }
 
 fn probe(args: &CtlArgs, names: &[String]) -> Result<u8, ControlError> {
-    let ask = |control: PathBuf| trusted(&control, client::status_now(&control, names, status_and_version)?);
+    let ask =
+        |control: PathBuf| Ok(with_version_checked(&control, client::status_now(&control, names, status_and_version)?));
     let entries = client::entries_of(control_in_use(args).and_then(ask));
     let (line, code) = probe::line(entries.as_deref().map_err(String::as_str));
     print(&line)?;

@@ -9,8 +9,10 @@ use hastmon_core::restriction::Maintenance;
 use hastmon_core::rollout::takeover::{self, Effect, Plan};
 use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::wire::detail::StatusDetail;
+use hastmon_core::wire::last_release::is_too_old;
 use hastmon_core::wire::reply::{PauseReply, RoleReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
+use hastmon_host::cluster::view::NodeView;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::log::clean;
 use hastmon_host::os::{clock, sysexits};
@@ -88,6 +90,7 @@ pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8
 
 /// Plans the takeover of all these resources, or of none.
 fn examine<'a>(args: &CtlArgs, control: &Path, names: &'a [String]) -> Result<Vec<Subject<'a>>, ControlError> {
+    let old_nodes = old_nodes(control);
     let all = status(control, &[ALL_RESOURCES.to_string()]).map_err(Refused)?;
     let config = ConfigSource::new(&args.common).ok().and_then(|source| source.load().ok());
     let mut subjects = Vec::new();
@@ -98,10 +101,26 @@ fn examine<'a>(args: &CtlArgs, control: &Path, names: &'a [String]) -> Result<Ve
         };
         let refuse = |why: String| Refused(format!("Nothing was done. {name}: {}", clean(&why)));
         let plan = takeover::plan(name, &detail).map_err(refuse)?;
+        if plan.effect != Effect::Nothing
+            && let Some(node) = old_nodes.iter().find(|node| plan.missing.contains(node))
+        {
+            return Err(refuse(format!(
+                "{node} is up and may run the service, but its hastmon is too old to hand it over. Upgrade hastmon on \
+                 {node}, or stop it there, and repeat the command"
+            )));
+        }
         let remark = holder::check(config.as_ref(), name, &detail, &plan).map_err(refuse)?;
         subjects.push(Subject { name, detail, plan, remark });
     }
     Ok(subjects)
+}
+
+/// The nodes that answer, but whose release is refused. They count as missing, although they can run a resource.
+fn old_nodes(control: &Path) -> Vec<String> {
+    // The request for the status reports a daemon that does not answer.
+    let nodes = crate::cluster::fetch(control).map(|view| view.nodes).unwrap_or_default();
+    let is_old = |node: &NodeView| node.witness != Some(true) && node.version.as_deref().is_some_and(is_too_old);
+    nodes.into_iter().filter(is_old).map(|node| node.name).collect()
 }
 
 fn ask(subjects: &[Subject<'_>]) -> Result<bool, ControlError> {

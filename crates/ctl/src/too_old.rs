@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_core::cause::CauseName;
+use hastmon_core::finding::Finding;
 use hastmon_core::types::Role;
 use hastmon_core::wire::MissingField;
 use hastmon_core::wire::last_release::{LAST_RELEASE, is_too_old};
@@ -15,9 +17,8 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus, StatusReply};
 use hastmon_host::cluster::call::{CallError, REPORT, json_of, op};
 use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::config_file::shell_quote;
-use hastmon_replica::WarningKind;
 
-use crate::client::{ControlError, about, call};
+use crate::client::{about, call};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const GUIDE: &str = "/usr/share/doc/hastmon/docs/upgrade.md";
@@ -71,7 +72,7 @@ pub(crate) fn check(control: &Path, entries: &[Entry<ResourceStatus>]) -> Result
             old.join(", ")
         )));
     }
-    match (wide_server(entries).or_else(|| old_workers(entries)), unknown) {
+    match (old_workers(entries), unknown) {
         (Some(why), _) => Err(Obstacle::TooOld(why)),
         (None, Some(node)) => Err(Obstacle::Unknown(node.to_string())),
         (None, None) => Ok(()),
@@ -83,16 +84,18 @@ pub(crate) fn status_and_version(list: &List) -> Result<(StatusReply, Option<Str
     Ok((StatusReply::decode(list)?, list.str("version").map(str::to_owned)))
 }
 
-/// Refuses the status of a local daemon that is too old. Its findings cannot be read, so all would look well.
-pub(crate) fn trusted(
-    control: &Path,
-    (reply, version): (StatusReply, Option<String>),
-) -> Result<StatusReply, ControlError> {
+/// Adds a finding to the status of a local daemon that is too old. Its own cannot be read, so all would look well.
+pub(crate) fn with_version_checked(control: &Path, (mut reply, version): (StatusReply, Option<String>)) -> StatusReply {
     // The last release and older ones give their version only in a report.
-    if let Some(version) = version.or_else(|| Some(facts_of(control, None).ok()?.version)) {
-        check_version(&version)?;
+    if let Some(version) = version.or_else(|| Some(facts_of(control, None).ok()?.version))
+        && let Err(why) = check_version(&version)
+        && let StatusReply::Entries(entries) = &mut reply
+    {
+        for detail in entries.iter_mut().filter_map(|entry| entry.outcome.as_mut().ok()?.detail.as_mut()) {
+            detail.findings.push(Finding::new(CauseName::ConfigurationDiffers, true, why.to_string()));
+        }
     }
-    Ok(reply)
+    reply
 }
 
 /// Refuses a local daemon of this version if it is too old.
@@ -108,25 +111,6 @@ pub(crate) fn check_version(version: &str) -> Result<(), CallError> {
 
 fn facts_of(control: &Path, node: Option<&str>) -> Result<NodeFacts, CallError> {
     json_of(&call(control, node, &op(REPORT), REPORT_TIMEOUT)?)
-}
-
-/// A MariaDB server outlives upgrades, and older releases have started it on all addresses. Only the last release
-/// warns of that.
-fn wide_server(entries: &[Entry<ResourceStatus>]) -> Option<String> {
-    for Entry { resource, outcome } in entries {
-        let Ok(ResourceStatus { detail: Some(detail), .. }) = outcome else { continue };
-        for copy in detail.replication.iter().flat_map(|replication| &replication.copies) {
-            if copy.warnings.iter().any(|it| it.kind == WarningKind::Setting && it.subject == "bind_address") {
-                return Some(format!(
-                    "an older hastmon has started MariaDB on {} on all addresses, against its bind-address. To restart \
-                     it, run this, and then hastmonctl upgrade:\n  hastmonctl apply --restart {}",
-                    copy.node,
-                    shell_quote(resource)
-                ));
-            }
-        }
-    }
-    None
 }
 
 /// The worker of a primary outlives its daemon, and so keeps the program that has started it. Without a standby, no step
@@ -171,30 +155,5 @@ pub(crate) fn version_of(program: &Path) -> io::Result<String> {
     match (words.next(), words.next()) {
         (Some("hastmon"), Some(version)) => Ok(version.to_string()),
         _ => Err(io::ErrorKind::InvalidData.into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use hastmon_core::replication::{CopyDetail, ReplicationDetail};
-    use hastmon_core::types::State;
-    use hastmon_replica::Warning;
-
-    use super::*;
-    use crate::view::tests::entry;
-
-    #[test]
-    fn server_that_listens_on_all_addresses_is_named_before_the_upgrade() {
-        let obstacle = |subject: &str| {
-            let warning = Warning { kind: WarningKind::Setting, subject: subject.into(), text: String::new() };
-            let copy = CopyDetail { node: "b".into(), warnings: vec![warning], ..CopyDetail::default() };
-            let mut shop = entry("shop", State::Run, Some("b"), &[]);
-            let detail = shop.outcome.as_mut().unwrap().detail.as_mut().unwrap();
-            detail.replication = Some(ReplicationDetail { copies: vec![copy], ..ReplicationDetail::default() });
-            wide_server(&[shop])
-        };
-        let text = obstacle("bind_address").unwrap();
-        assert!(text.contains("MariaDB on b") && text.ends_with("hastmonctl apply --restart shop"), "{text}");
-        assert_eq!(obstacle("login"), None);
     }
 }

@@ -59,12 +59,12 @@ mod released {
         assert_refused(&lab, "b", &format!("this node runs hastmon {}", older()));
 
         // The findings of an old daemon cannot be read, so it must not look healthy.
-        for command in [&["status"][..], &["status", "--probe"], &["cluster"], &["cluster", "--probe"]] {
-            let output = lab.ctl("b", command);
-            let text = format!("{}{}", output.stdout, output.stderr);
-            assert!(output.code != 0 && text.contains("too old for hastmonctl"), "{command:?}: {output:?}");
+        for (command, code) in [("status", 0), ("status --probe", 2), ("cluster", 1), ("cluster --probe", 2)] {
+            let output = lab.ctl("b", &Vec::from_iter(command.split(' ')));
+            let words = Vec::from_iter(output.stdout.split_whitespace().chain(output.stderr.split_whitespace()));
+            assert!(output.code == code && words.join(" ").contains("too old for hastmonctl"), "{command}: {output:?}");
         }
-        assert_eq!(lab.ctl("a", &["status"]).code, 0);
+        assert!(!lab.ctl("a", &["status"]).stdout.contains("too old"));
     }
 
     #[test]
@@ -132,6 +132,8 @@ mod released {
         }
         let view = lab.ctl("b", &["cluster"]).stdout;
         assert!(view.contains("! hastmon on a") && view.contains("is too old") && !view.contains("network"), "{view}");
+        let output = lab.ctl("b", &["takeover", "--yes", "res"]);
+        assert!(output.code == 1 && output.stderr.contains("a is up and may run the service"), "{output:?}");
         assert_stays(BEYOND_LEASE, "only a runs it", || (lab.running("a"), lab.count("b", "start res")) == (1, 0));
         wait_field(&lab, "a", "lease", "2 of 3 votes");
     }
