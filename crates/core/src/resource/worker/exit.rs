@@ -208,7 +208,7 @@ impl Supervisor {
             // The previous daemon may have got the role by a failover or a switchover.
             RoleReason::Paused | RoleReason::RunsOn | RoleReason::Kept => {
                 let has_failback = self.settings.role_on_start == Role::Primary;
-                // Without `auto_takeover`, no other node would start the resource.
+                // If no node has `auto_takeover`, no other one starts the resource.
                 (has_failback || !self.settings.auto_takeover).then_some(RoleReason::Kept)
             }
             reason if reason.is_takeover() => None,
