@@ -59,12 +59,12 @@ mod released {
         assert_refused(&lab, "b", &format!("this node runs hastmon {}", older()));
 
         // The findings of an old daemon cannot be read, so it must not look healthy.
-        for (command, code) in [("status", 0), ("status --probe", 2), ("cluster", 1), ("cluster --probe", 2)] {
+        for (command, code) in [("status --json", 0), ("status --probe", 2), ("cluster", 1), ("cluster --probe", 2)] {
             let output = lab.ctl("b", &Vec::from_iter(command.split(' ')));
             let words = Vec::from_iter(output.stdout.split_whitespace().chain(output.stderr.split_whitespace()));
             assert!(output.code == code && words.join(" ").contains("too old for hastmonctl"), "{command}: {output:?}");
         }
-        assert!(!lab.ctl("a", &["status"]).stdout.contains("too old"));
+        assert!(!lab.ctl("a", &["status", "--json"]).stdout.contains("too old"));
     }
 
     #[test]
