@@ -104,8 +104,9 @@ fn script_that_cannot_be_started_is_reported_with_reason_and_hint() {
     // The node cannot confirm that the resources are stopped.
     lab.role("a", "secondary");
     let is_failed = |block: &StatusBlock| block.role == "secondary" && block.state.as_deref() == Some("failed");
-    wait_for("all are failed", || lab.status("a").iter().filter(|block| is_failed(block)).count() == names.len());
-    for name in names {
+    // Each resource repeats its stop at its own times, so they need not be failed at the same moment.
+    for (at, name) in names.into_iter().enumerate() {
+        wait_for(&format!("{name} is failed"), || is_failed(&lab.status("a")[at]));
         wait_logged(&lab, "a", &format!("[ERROR] [{name}] stop failed: the resource MAY STILL RUN on this node"));
     }
     assert!(lab.is_up("a"));

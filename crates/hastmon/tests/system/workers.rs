@@ -115,7 +115,8 @@ fn twenty_role_changes_leak_no_descriptor_or_zombie() {
     let after = settled_descriptors(&lab);
     assert_eq!(kinds(&after), kinds(&before), "before: {before:?}\nafter: {after:?}");
     wait_for("it has waited for its children", || process::zombies(lab.pid("a")).is_empty());
-    assert_eq!(lab.workers("a"), [""; 0]);
+    // The last cycle may have looked between the end of one worker and the start of the short one for `init`.
+    wait_for("no worker is left", || lab.workers("a").is_empty());
 }
 
 #[test]
