@@ -1,7 +1,7 @@
 //! The sentences by which the last release tells reasons apart; see [`last_release`](super::last_release).
 //!
-//! That release sends some reasons only as text, and acts on that text. This one also sends typed fields, and prefers
-//! them. **Never reword this file.** Every other message is for display only.
+//! The last release sends some reasons only as text, and acts on that text. This release also sends typed fields, and
+//! prefers them. **Never reword the sentences below.** Every other message is for display only.
 
 use alloc::format;
 use alloc::string::{String, ToString};
