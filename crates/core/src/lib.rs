@@ -19,7 +19,6 @@ pub mod hooks;
 pub mod hosts;
 pub mod images;
 pub mod io;
-pub mod lease;
 mod legacy;
 pub mod node;
 pub mod pause;
@@ -41,3 +40,4 @@ pub mod wire;
 pub mod worker;
 
 pub use hastmon_config::{self as config, time, types};
+pub use hastmon_lease as lease;

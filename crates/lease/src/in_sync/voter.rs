@@ -1,11 +1,11 @@
 //! A voter's part of the in-sync rules: which version it keeps, and which candidates it refuses.
 
+use hastmon_config::Resource;
 use hastmon_replica::{CopyId, Position};
 
 use super::{InSyncSet, OwnFloor, Veto};
-use crate::config::Resource;
-use crate::lease::rules::{Rule, is_disabled};
-use crate::lease::two_node::is_pair;
+use crate::rules::{Rule, is_disabled};
+use crate::two_node::is_pair;
 
 /// The in-sync set as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

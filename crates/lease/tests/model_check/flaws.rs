@@ -1,11 +1,11 @@
 //! Flaws that the model check must detect: each breaks one rule of the voter, the holder or their environment. They are
 //! injected from outside, so the real voter and claim need no code for them.
 
-use hastmon_core::lease::claim::Claim;
-use hastmon_core::lease::record::VoteRecord;
-use hastmon_core::lease::voter::Voter;
-use hastmon_core::lease::{Grant, LeaseTerms, Release, VoteKind, VoteRequest, Voters};
-use hastmon_core::time::{Duration, Instant};
+use hastmon_config::time::{Duration, Instant};
+use hastmon_lease::claim::Claim;
+use hastmon_lease::record::VoteRecord;
+use hastmon_lease::voter::Voter;
+use hastmon_lease::{Grant, LeaseTerms, Release, VoteKind, VoteRequest, Voters};
 
 use crate::world::voters;
 

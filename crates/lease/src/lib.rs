@@ -8,6 +8,10 @@
 //! `docs/internals/lease.md` states the rules, the assumptions and the safety argument, including pauses, membership
 //! changes, fencing and two-node clusters.
 
+#![no_std]
+
+extern crate alloc;
+
 pub mod casting_vote;
 pub mod claim;
 pub mod holder;
@@ -16,8 +20,10 @@ pub mod membership_change;
 pub mod pair_peer;
 pub mod record;
 pub mod rules;
+#[cfg(test)]
+mod testing;
 pub mod timing;
-pub(crate) mod two_node;
+pub mod two_node;
 pub mod unseen;
 pub mod voter;
 
@@ -26,12 +32,12 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt;
 
+use hastmon_config::Resource;
+use hastmon_config::time::{DRIFT_PER_CENT, Duration, HumanDuration, Instant};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use self::rules::{Rule, is_disabled};
-use crate::config::Resource;
-use crate::time::{DRIFT_PER_CENT, Duration, HumanDuration, Instant};
 
 /// Adds the allowed clock drift to `span`. When the result has passed on this node's clock, `span` has certainly passed
 /// on any other node's clock.

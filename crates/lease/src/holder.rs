@@ -3,10 +3,11 @@
 //! A lease outlasts workers and roles, so the [`LeaseHolder`] belongs to the resource. The resource lends it to each
 //! role machine in turn, and takes it back when that machine's worker has exited (`resource/lease_slot.rs`).
 
+use hastmon_config::time::{Duration, Instant};
+
 use super::claim::Claim;
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Grant, LeaseTerms, Release, StopBudget, Voters};
-use crate::time::{Duration, Instant};
 
 /// This node's lease on one resource, and its claim to the next one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 //! this module decides whether a resource has two nodes, and how its lease and votes change if one node can fence the
 //! other.
 
-use crate::config::{MAX_DURATION, PairMode, Resource};
-use crate::time::Duration;
+use hastmon_config::time::Duration;
+use hastmon_config::{MAX_DURATION, PairMode, Resource};
 
 /// The delay between the fencing attempts of successive nodes, in heartbeats. The node that would take over first
 /// fences first, and the others learn in the meantime that fencing is in progress.

@@ -2,11 +2,12 @@
 //!
 //! This module computes maximum or approximate durations. It never waits.
 
-use crate::config::Resource;
-use crate::lease::two_node::{head_start, is_fenced_pair, lease_with_fencing};
-use crate::lease::{LeaseTerms, StopBudget, with_drift};
-use crate::time::Duration;
-use crate::types::Role;
+use hastmon_config::Resource;
+use hastmon_config::time::Duration;
+use hastmon_config::types::Role;
+
+use crate::two_node::{head_start, is_fenced_pair, lease_with_fencing};
+use crate::{LeaseTerms, StopBudget, with_drift};
 
 /// On a busy host, a renewal may be late by the heartbeat interval divided by this number.
 const LATENESS_DIVISOR: u32 = 16;

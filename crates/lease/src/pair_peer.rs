@@ -6,10 +6,11 @@
 
 use alloc::string::String;
 
+use hastmon_config::PairMode;
+
 use super::AssumedVote;
 use super::casting_vote::CastingVote;
 use super::rules::{Rule, is_disabled};
-use crate::config::PairMode;
 
 /// How this node gets the vote of its peer. All variants but the first name the peer, whose vote is then assumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,13 +7,13 @@
 
 #![cfg(test)]
 
-use hastmon_core::lease::claim::{Claim, Pin};
-use hastmon_core::lease::in_sync::InSyncSet;
-use hastmon_core::lease::in_sync::voter::{Candidate, Forcing, InSyncVoter};
-use hastmon_core::lease::record::VoteRecord;
-use hastmon_core::lease::voter::Voter;
-use hastmon_core::lease::{FOREVER, LeaseTerms, VoteReply, VoteRequest, Voters};
-use hastmon_core::time::{Duration, Instant};
+use hastmon_config::time::{Duration, Instant};
+use hastmon_lease::claim::{Claim, Pin};
+use hastmon_lease::in_sync::InSyncSet;
+use hastmon_lease::in_sync::voter::{Candidate, Forcing, InSyncVoter};
+use hastmon_lease::record::VoteRecord;
+use hastmon_lease::voter::Voter;
+use hastmon_lease::{FOREVER, LeaseTerms, VoteReply, VoteRequest, Voters};
 use hastmon_replica::{CopyId, Member};
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 

@@ -19,11 +19,11 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use hastmon_core::lease::claim::Claim;
-use hastmon_core::lease::record::VoteRecord;
-use hastmon_core::lease::voter::Voter;
-use hastmon_core::lease::{LeaseTerms, Refusal, Release, VoteReply, VoteRequest, Voters};
-use hastmon_core::time::{Duration, Instant};
+use hastmon_config::time::{Duration, Instant};
+use hastmon_lease::claim::Claim;
+use hastmon_lease::record::VoteRecord;
+use hastmon_lease::voter::Voter;
+use hastmon_lease::{LeaseTerms, Refusal, Release, VoteReply, VoteRequest, Voters};
 use stateright::{Model, Property};
 
 use crate::flaws::Flaw;

@@ -6,13 +6,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use hastmon_config::time::Duration;
+use hastmon_config::{MAX_NAME_LEN, MAX_NODES};
 use hastmon_replica::{CopyId, Coverage, Member, Position};
 use sha2::{Digest, Sha256};
 
 use super::Voters;
 use super::in_sync::{Breaks, InSyncSet, OwnFloor};
-use crate::config::{MAX_NAME_LEN, MAX_NODES};
-use crate::time::Duration;
 
 /// The maximum size of a record in bytes: one line each for the holder, the voters and the in-sync copies, plus about
 /// 700 bytes for the fixed part.
@@ -236,13 +236,14 @@ pub(crate) fn verified_content(text: &str) -> Option<&str> {
 
 /// The checksum line for `verified_content`.
 pub(crate) fn checksum(content: &str) -> String {
-    format!("{CHECKSUM_NAME}{}\n", crate::config::hex(Sha256::digest(content).into_iter().take(CHECKSUM_SIZE)))
+    format!("{CHECKSUM_NAME}{}\n", hastmon_config::hex(Sha256::digest(content).into_iter().take(CHECKSUM_SIZE)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn record() -> VoteRecord {
         let voters = Voters::new(["node-a", "node-b", "w"].map(String::from));

@@ -6,12 +6,13 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 
+use hastmon_config::time::{Duration, Instant};
+
 use super::pair_peer::Assumption;
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Grant, LeaseTerms, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters};
-use crate::lease::FORCED_EPOCH_JUMP;
-use crate::lease::two_node::is_pair;
-use crate::time::{Duration, Instant};
+use crate::FORCED_EPOCH_JUMP;
+use crate::two_node::is_pair;
 
 /// The number of recent rounds whose replies still count. A lease lasts only a few heartbeats, so a reply to an older
 /// round would not extend it.

@@ -6,12 +6,13 @@
 
 use alloc::string::String;
 
+use hastmon_config::time::{Duration, Instant};
+
 use super::in_sync::InSyncSet;
 use super::record::VoteRecord;
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters, with_drift};
-use crate::lease::two_node::is_pair;
-use crate::time::{Duration, Instant};
+use crate::two_node::is_pair;
 
 /// This node's voter for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

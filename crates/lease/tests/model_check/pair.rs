@@ -3,12 +3,12 @@
 //! The model has no clock. A pinned vote never expires, and a node's own vote is free as soon as it runs nothing,
 //! which is the worst case. Any message may be lost.
 
-use hastmon_core::lease::casting_vote::CastingVote;
-use hastmon_core::lease::claim::Claim;
-use hastmon_core::lease::record::VoteRecord;
-use hastmon_core::lease::voter::Voter;
-use hastmon_core::lease::{LeaseTerms, VoteReply, VoteRequest, Voters};
-use hastmon_core::time::{Duration, Instant};
+use hastmon_config::time::{Duration, Instant};
+use hastmon_lease::casting_vote::CastingVote;
+use hastmon_lease::claim::Claim;
+use hastmon_lease::record::VoteRecord;
+use hastmon_lease::voter::Voter;
+use hastmon_lease::{LeaseTerms, VoteReply, VoteRequest, Voters};
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 
 const NAMES: [&str; 2] = ["a", "b"];

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use hastmon_replica::{LeaderReport, Member};
 
 use super::InSyncSet;
-use crate::lease::Voters;
-use crate::lease::rules::{Rule, is_disabled};
+use crate::Voters;
+use crate::rules::{Rule, is_disabled};
 
 /// The holder's state, from the promotion of its copy until that copy stops being writable or the daemon exits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
