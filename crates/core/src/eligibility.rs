@@ -16,12 +16,13 @@
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+
 use crate::config::Program;
 use crate::hooks::failures::Failure;
 use crate::hooks::{Exit, HookOutcome};
 use crate::readiness::NoFailover;
 use crate::reason::Reason;
-use crate::reason::message::Message;
 use crate::types::{Role, State};
 use crate::wire::peer::HeartbeatReply;
 

@@ -9,11 +9,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::config::{Probe, ProbeTarget};
-use crate::reason::message::{Message, public};
 use crate::time::{Duration, Instant};
 
 /// A check of a service that has just been started is repeated this often, so that the start is done soon after the

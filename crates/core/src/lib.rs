@@ -7,13 +7,11 @@
 extern crate alloc;
 
 pub mod alert;
-pub mod cause;
 pub mod client_hold;
 pub mod complaints;
 mod eligibility;
 pub mod event;
 pub mod fence;
-pub mod finding;
 pub mod health;
 pub mod hooks;
 pub mod hosts;

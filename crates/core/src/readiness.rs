@@ -6,10 +6,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::health::ProbeReport;
 use crate::images::LastStart;
 use crate::lease::Refusal;
-use crate::reason::message::{Message, public};
 use crate::reason::{Kind, Reason};
 use crate::replication::ReplicaStatus;
 use crate::route::RouteReport;
@@ -141,7 +143,7 @@ pub struct Readiness {
     /// The `trouble` is only a stack whose start is not over.
     pub is_stack_starting: bool,
     /// The findings about the node as a whole.
-    pub findings: Vec<crate::finding::Finding>,
+    pub findings: Vec<hastmon_replica::finding::Finding>,
     /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,

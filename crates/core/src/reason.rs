@@ -2,13 +2,12 @@
 //!
 //! Nodes and hastmonctl exchange these reasons as fixed sentences: see [`sentences`](crate::wire::sentences).
 
-pub mod message;
 pub(crate) mod sanitize;
 
 use alloc::string::{String, ToString as _};
 use core::fmt;
 
-use self::message::Message;
+use hastmon_replica::message::Message;
 
 /// Why something is the case.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,8 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
 pub use hastmon_replica::{
     Check, CopyId, CopyState, Discard, DiskFault, Evidence, FailedCheck, Goal, Initialization, Kept, Member, Position,
     Report, Warning, WarningKind,
@@ -13,7 +15,6 @@ pub use hastmon_replica::{
 use crate::config::Resource;
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::Candidate;
-use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize;
 use crate::time::Duration;
 

@@ -10,10 +10,11 @@ pub(crate) mod tracker;
 
 use alloc::string::String;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Route;
-use crate::reason::message::{Message, public};
 
 /// One call to a provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

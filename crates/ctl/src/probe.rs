@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
-use hastmon_core::finding::Finding;
 use hastmon_core::restriction::LONG_DRAIN;
 use hastmon_core::types::Role;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
@@ -11,6 +9,8 @@ use hastmon_host::cluster::status::runs;
 use hastmon_host::cluster::view::{ClusterView, Severity};
 use hastmon_host::os::clock;
 use hastmon_host::script::printable;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
 
 use crate::view;
 

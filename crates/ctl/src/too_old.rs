@@ -7,8 +7,6 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
-use hastmon_core::finding::Finding;
 use hastmon_core::types::Role;
 use hastmon_core::wire::MissingField;
 use hastmon_core::wire::last_release::{LAST_RELEASE, is_too_old};
@@ -17,6 +15,8 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus, StatusReply};
 use hastmon_host::cluster::call::{CallError, REPORT, json_of, op};
 use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::config_file::shell_quote;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
 
 use crate::client::{about, call};
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
-use hastmon_core::finding::Finding;
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
 use hastmon_core::readiness::{Cause, Verdict};
 pub(crate) use hastmon_core::time::roughly;
@@ -17,6 +16,7 @@ use hastmon_host::cluster::status::runs;
 use hastmon_host::cluster::view::{self, Severity};
 use hastmon_host::config_file::shell_quote;
 use hastmon_host::os::log::clean;
+use hastmon_replica::finding::Finding;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 

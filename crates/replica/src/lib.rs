@@ -20,9 +20,12 @@ extern crate alloc;
 
 mod ancestry;
 mod audit;
+pub mod cause;
 mod disk;
 mod files;
+pub mod finding;
 mod gate;
+pub mod message;
 pub mod mutations;
 mod position;
 mod progress;

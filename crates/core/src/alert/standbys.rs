@@ -4,9 +4,10 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+
 use crate::event::Event;
 use crate::readiness::{Cause, Verdict};
-use crate::reason::message::Message;
 use crate::report::standbys::verdicts;
 use crate::resource::Supervisor;
 use crate::time::{Duration, Instant};

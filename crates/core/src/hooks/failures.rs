@@ -9,10 +9,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use hastmon_replica::message::{HIDDEN, Message};
+
 use crate::config::part_output::{PartOutput, PartReport, texts};
 use crate::config::{Part, Program};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, SignalName};
-use crate::reason::message::{HIDDEN, Message};
 
 /// How many of the last output lines of a hook run are kept. The cause of a failure is usually among them.
 const MAX_OUTPUT_LINES: usize = 5;

@@ -5,13 +5,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use hastmon_replica::finding::{Finding, Source};
 use serde::{Deserialize, Serialize};
 
 use super::action::LinkError;
 use super::caller::{Client, RemoteOperator};
 use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Config, SecretMatch};
-use crate::finding::{Finding, Source};
 use crate::health::ProbeOutcome;
 use crate::hooks::Exit;
 use crate::io::path_health;

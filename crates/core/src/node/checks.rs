@@ -3,9 +3,10 @@
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use hastmon_replica::finding::{Finding, Source};
+
 use super::{Action, Daemon, DaemonStep};
 use crate::event::Event;
-use crate::finding::{Finding, Source};
 
 impl Daemon {
     pub(super) fn on_findings(&mut self, step: &mut DaemonStep<'_>, source: &Source, findings: &[Finding]) {

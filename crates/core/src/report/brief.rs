@@ -3,16 +3,16 @@
 use alloc::format;
 use alloc::string::ToString as _;
 
-use hastmon_replica::WarningKind;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
+use hastmon_replica::message::Message;
+use hastmon_replica::{WarningKind, public};
 
-use crate::cause::CauseName;
 use crate::config::part_output::quoted_part;
 use crate::config::{Part, Program};
-use crate::finding::Finding;
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::hooks::failures::public_name;
 use crate::readiness::{NoFailover, Readiness};
-use crate::reason::message::{Message, public};
 use crate::replication::{Check, DiskFault};
 use crate::types::State;
 

@@ -2,10 +2,12 @@
 
 use alloc::vec::Vec;
 
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation, Source};
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use super::brief;
-use crate::cause::CauseName;
-use crate::finding::{Finding, Relation, Source};
-use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize;
 use crate::replication::{Check, CopyState, FailedCheck, describe_finding};
 use crate::resource::Supervisor;

@@ -12,9 +12,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::finding::Relation;
+
 use crate::config::part_output::texts;
 use crate::event::RoleReason;
-use crate::finding::Relation;
 use crate::hosts::Dismissal;
 use crate::pause::TimeOfDay;
 use crate::report::redundancy::{self, NodeProblem, ProblemKind};

@@ -3,16 +3,18 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use super::brief;
-use crate::cause::CauseName;
 use crate::config::Part;
 use crate::config::part_output::quoted_part;
-use crate::finding::Finding;
 use crate::health::{ProbeKind, ProbeState};
 use crate::hooks::Hook;
 use crate::hooks::failures::Failure;
 use crate::readiness::NoFailover;
-use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::Role;

@@ -2,8 +2,10 @@
 
 use alloc::string::ToString as _;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::lease::in_sync::InSyncSet;
-use crate::reason::message::{Message, public};
 use crate::replication::{CopyDetail, CopyState, Position, ReplicaStatus, Report};
 
 /// Whether a node's directories allow its promotion.

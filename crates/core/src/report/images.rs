@@ -2,8 +2,10 @@
 
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::readiness::Readiness;
-use crate::reason::message::{Message, public};
 
 /// How a standby differs from the primary with this name. A standby whose parts cannot work has a better reason.
 pub(super) fn difference(standby: &Readiness, name: &str, primary: &Readiness) -> Option<Message> {

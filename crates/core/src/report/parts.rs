@@ -3,13 +3,15 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use super::brief;
-use crate::cause::CauseName;
 use crate::config::Part;
 use crate::config::part_output::quoted_part;
-use crate::finding::{Finding, Relation};
 use crate::hooks::failures::{part_message, subject_of};
-use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{Role, State};

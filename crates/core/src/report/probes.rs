@@ -4,11 +4,12 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::cause::CauseName;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
+use hastmon_replica::message::Message;
+
 use crate::config::CheckFailure;
-use crate::finding::Finding;
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
-use crate::reason::message::Message;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{Role, State};

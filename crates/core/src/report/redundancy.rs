@@ -5,8 +5,10 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::lease::two_node::{is_fenced_pair, is_pair, pins_votes};
-use crate::reason::message::{Message, public};
 use crate::reason::{NoContact, Reason};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, FailoverOutlook};

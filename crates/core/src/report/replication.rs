@@ -4,18 +4,17 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::WarningKind;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
 pub use hastmon_replica::human_bytes;
+use hastmon_replica::{WarningKind, public};
 
 use super::best_copy::{Comparison, heard_nodes};
 use super::{brief, dispute, files};
-use crate::cause::CauseName;
 use crate::config::ReplicationMode;
 use crate::config::shell::shell_quote;
-use crate::finding::{Finding, Relation};
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
-use crate::reason::message::public;
 use crate::replication::{
     Check, CopyDetail, CopyState, FailedCheck, ReplicaStatus, ReplicationDetail, Report, describe_finding,
 };

@@ -4,9 +4,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::cause::CauseName;
-use crate::finding::Finding;
-use crate::reason::message::public;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
+use hastmon_replica::public;
+
 use crate::resource::Supervisor;
 use crate::route::RouteReport;
 use crate::wire::detail::StatusDetail;

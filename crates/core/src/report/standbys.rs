@@ -6,12 +6,14 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use super::{brief, checks};
-use crate::cause::CauseName;
 use crate::config::{Part, Program};
-use crate::finding::{Finding, Relation};
 use crate::readiness::{Cause, Readiness, Verdict};
-use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize;
 use crate::replication::{Check, CopyState, Report};
 use crate::resource::Supervisor;

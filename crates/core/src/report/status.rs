@@ -6,21 +6,22 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::cause::CauseName;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::config::{DIGEST, PARTS};
 use crate::eligibility::is_eligible_peer;
-use crate::finding::{Finding, Relation};
 use crate::hooks::Hook;
 use crate::io::path_health;
 use crate::lease::two_node::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoFailover;
-use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, NodeProblem, ProblemKind, lacks_quorum, redundancy, votes_needed};
-use crate::report::restriction;
-use crate::report::{brief, checks, failing, parts, probes, replication, routes, standbys, standstill};
+use crate::report::{brief, checks, failing, parts, probes, replication, restriction, routes, standbys, standstill};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, FailoverOutlook};
 use crate::restriction::Maintenance;

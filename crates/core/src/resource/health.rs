@@ -13,18 +13,19 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+use reaction::Reaction;
+pub(super) use reaction::Remedy;
+
 use super::context::Context;
 use super::facts::Facts;
 use crate::config::{CheckFailure, Part, Probe, ProbeTarget, Program, Resource};
 use crate::event::Event;
 use crate::health::{ProbeKind, ProbeOutcome, ProbeReport, ProbeRun, ProbeState, ProbeTracker, name_uniquely};
 use crate::io::action::Action;
-use crate::reason::message::Message;
 use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
-use reaction::Reaction;
-pub(super) use reaction::Remedy;
 
 /// The probes of `check` and `require`, and the record of their failures.
 #[derive(Debug, Default)]

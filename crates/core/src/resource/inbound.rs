@@ -8,10 +8,11 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::finding::{Finding, Source};
+
 use crate::config::{Address, Resource};
 use crate::event::Event;
 use crate::fence::Fence;
-use crate::finding::{Finding, Source};
 use crate::io::action::Action;
 use crate::io::ids::{ConnId, WorkerId};
 use crate::lease::in_sync::Veto;

@@ -2,13 +2,14 @@
 
 use alloc::string::{String, ToString};
 
+use hastmon_replica::finding::{Finding, Source};
+
 use super::failover::detect::FreedBy;
 use super::failover::outlook;
 use super::steady::RESTART_GRACE;
 use super::{Context, Supervisor};
 use crate::config::Address;
 use crate::event::RoleReason;
-use crate::finding::{Finding, Source};
 use crate::io::ids::{ConnId, WorkerId};
 use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::lease::voter::Voter;

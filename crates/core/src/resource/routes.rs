@@ -7,13 +7,14 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+
 use super::context::Context;
 use super::facts::Facts;
 use crate::config::{ProxyControl, Resource};
 use crate::eligibility::is_eligible_peer;
 use crate::io::action::Action;
 use crate::io::clients::ClientOrder;
-use crate::reason::message::Message;
 use crate::route::rescue::Rescue;
 use crate::route::strays::Strays;
 use crate::route::tracker::{Duty, Tracker, Waits};

@@ -3,13 +3,14 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+
 use super::RoleMachine;
 use crate::config::part_output::PartReport;
 use crate::config::{AddressChange, Part};
 use crate::event::Event;
 use crate::hooks::failures::part_message;
 use crate::hooks::{FinishedHook, Hook};
-use crate::reason::message::Message;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::worker::protocol::WorkerCommand;

@@ -9,19 +9,18 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use hastmon_replica::Act;
+use hastmon_replica::finding::Finding;
+use hastmon_replica::message::Message;
 
 use super::audit::{verdicts, with_verdicts};
-use super::findings;
 use super::nv::{Fields, List};
 use super::probes::{probe, with_probe};
-use super::replication;
 use super::routes::{route, with_route};
 use super::sentences::NOT_LISTENING;
-use crate::finding::Finding;
+use super::{findings, replication};
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
 use crate::readiness::Verdict;
-use crate::reason::message::Message;
 use crate::replication::ReplicationDetail;
 use crate::restriction::Restrictions;
 use crate::route::RouteReport;
@@ -566,7 +565,8 @@ mod tests {
 
     fn problem() -> impl Strategy<Value = Finding> {
         (any::<bool>(), text(), text()).prop_map(|(is_critical, summary, detail)| {
-            let finding = Finding::new(crate::cause::CauseName::NoVote, is_critical, Message::public(summary));
+            let finding =
+                Finding::new(hastmon_replica::cause::CauseName::NoVote, is_critical, Message::public(summary));
             finding.because(detail.clone()).run("a", detail)
         })
     }

@@ -2,9 +2,10 @@
 
 use alloc::vec::Vec;
 
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
+
 use super::nv::{Fields, List};
-use crate::cause::CauseName;
-use crate::finding::Finding;
 
 pub(super) fn append(list: List, field: &str, findings: &[Finding]) -> List {
     match serde_json::to_string(findings) {

@@ -4,8 +4,9 @@
 use alloc::format;
 use alloc::string::ToString as _;
 
+use hastmon_replica::message::{HIDDEN, Message};
+
 use super::nv::{Fields, List};
-use crate::reason::message::{HIDDEN, Message};
 
 impl List {
     /// Appends both forms of a message.

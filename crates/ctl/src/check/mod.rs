@@ -26,7 +26,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
 use hastmon_core::config::reachability::NodeAddresses;
 use hastmon_core::config::{Config, NodeName, Resource, SourceLocations};
 use hastmon_core::hooks::Exit;
@@ -35,16 +34,15 @@ use hastmon_core::types::Role;
 use hastmon_host::cluster::causes::{self, Absence};
 use hastmon_host::cluster::print::hang;
 use hastmon_host::cluster::view::Cause;
-use hastmon_host::config_file::shell_quote;
-use hastmon_host::config_file::{ConfigSource, LoadError};
+use hastmon_host::config_file::{ConfigSource, LoadError, shell_quote};
 use hastmon_host::script::file::why_it_cannot_start;
+use hastmon_replica::cause::CauseName;
 use serde_json::{Value, json};
 
 use self::network::ResolvedNames;
 use self::probes::{Attempt, ListedProbe};
-use crate::client;
 use crate::left_behind::{Search, compare_hosts};
-use crate::view;
+use crate::{client, view};
 
 /// The schema version of `check --json`.
 const SCHEMA: u32 = 1;

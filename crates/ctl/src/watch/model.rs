@@ -398,10 +398,10 @@ pub(super) fn nodes(status: &ResourceStatus) -> &[NodeDetail] {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use hastmon_core::finding::Finding;
     use hastmon_core::types::State;
     use hastmon_core::wire::detail::Protection;
     use hastmon_core::wire::reply::{RemoteStatus, WorkerStatus};
+    use hastmon_replica::finding::Finding;
 
     use super::*;
 

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use hastmon_core::finding::Finding;
 use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
@@ -11,6 +10,7 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use hastmon_host::cluster::print::hang;
 use hastmon_host::cluster::view::Severity;
 use hastmon_host::os::log::{clean, format_line};
+use hastmon_replica::finding::Finding;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use ratatui::Frame;

@@ -7,9 +7,9 @@ pub(super) mod schedule;
 
 use std::time::Duration;
 
-use hastmon_core::finding::{Finding, Source};
 use hastmon_core::node::Input;
 use hastmon_host::os::clock;
+use hastmon_replica::finding::{Finding, Source};
 use tokio::sync::mpsc;
 
 use self::schedule::{Pace, Schedule};

@@ -7,11 +7,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
 use hastmon_core::config::Program;
-use hastmon_core::finding::{Finding, Source};
 use hastmon_core::node::{Daemon, Input};
-use hastmon_core::reason::message::Message;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
@@ -23,6 +20,9 @@ use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::printable;
 use hastmon_host::store::file_name::file_name;
 use hastmon_parts::container::images::{Answer, Goal, Notice, Report, Request};
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Source};
+use hastmon_replica::message::Message;
 use tokio::sync::watch;
 
 use super::Shell;

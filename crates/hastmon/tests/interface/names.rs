@@ -5,7 +5,6 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
-use hastmon_core::cause::CauseName;
 use hastmon_core::config::{AlertTarget, Algorithm, ClientProxy};
 use hastmon_core::event::{Event, Level};
 use hastmon_core::hooks::Hook;
@@ -16,6 +15,7 @@ use hastmon_daemon::ipc;
 use hastmon_host::cli::DaemonArgs;
 use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::store::file_name::file_name;
+use hastmon_replica::cause::CauseName;
 use hastmon_testing::golden::{self, samples};
 
 fn add_command(parent: &str, command: &Command, found: &mut BTreeSet<String>) {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use hastmon_core::alert::{Note, Peer};
-use hastmon_core::cause::CauseName;
-use hastmon_core::finding::Finding;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
 
 use super::headline;
 use super::view::{Cause, ClusterView, Severity};

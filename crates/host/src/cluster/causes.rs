@@ -4,11 +4,11 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
-use hastmon_core::finding::{Finding, Relation};
 use hastmon_core::time::roughly;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::last_release::LAST_RELEASE;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
 
 use super::view::{Cause, Severity, some_of};
 use crate::net::UNREACHABLE_ADVICE;

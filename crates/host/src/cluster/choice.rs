@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
 use hastmon_core::replication::{CopyDetail, CopyState};
 use hastmon_core::rollout::takeover::{self, Plan};
 use hastmon_core::wire::detail::StatusDetail;
+use hastmon_replica::cause::CauseName;
 
 use super::causes::Absence;
 use super::view::{Cause, Way};

@@ -97,7 +97,7 @@ pub(super) fn summary(view: &ClusterView) -> String {
 mod tests {
     use std::time::Duration;
 
-    use hastmon_core::finding::Relation;
+    use hastmon_replica::finding::Relation;
 
     use super::super::causes::tests::finding;
     use super::super::causes::{Absence, group};

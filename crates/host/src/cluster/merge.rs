@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
-use hastmon_core::finding::{Finding, Relation};
 use hastmon_core::health::ProbeState;
 use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::{Maintenance, Restrictions};
@@ -13,17 +11,18 @@ use hastmon_core::rollout::Lineages;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::last_release::is_too_old;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
 
 use super::call::CallError;
 use super::causes::{self, Absence};
 use super::choice::Choices;
-use super::cut_link;
-use super::headline;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
     Cause, ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ReplicaView, ResourceView,
     SCHEMA, Severity, StandbyView,
 };
+use super::{cut_link, headline};
 use crate::config_file::shell_quote;
 
 /// A node without a report.

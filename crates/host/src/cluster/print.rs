@@ -76,8 +76,8 @@ fn units(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use hastmon_core::cause::CauseName;
-    use hastmon_core::finding::Finding;
+    use hastmon_replica::cause::CauseName;
+    use hastmon_replica::finding::Finding;
 
     use super::*;
 

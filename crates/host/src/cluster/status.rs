@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use hastmon_core::finding::Finding;
 use hastmon_core::health::ProbeReport;
-use hastmon_core::reason::message::{HIDDEN, Message};
 use hastmon_core::replication::{CopyState, ReplicationDetail};
 use hastmon_core::report::routes::{self, RouteState};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
+use hastmon_replica::finding::Finding;
+use hastmon_replica::message::{HIDDEN, Message};
 use serde_json::{Value, json};
 
 use super::view::{Order, StandbyView};

@@ -4,10 +4,10 @@
 
 use std::fmt;
 
-pub use hastmon_core::finding::Severity;
-use hastmon_core::finding::{Finding, Relation, Remedy};
 use hastmon_core::readiness::Verdict;
 use hastmon_core::restriction::{Maintenance, Restriction};
+pub use hastmon_replica::finding::Severity;
+use hastmon_replica::finding::{Finding, Relation, Remedy};
 use serde::{Deserialize, Serialize};
 
 /// Incremented when a field is removed or changes its meaning.
@@ -50,7 +50,7 @@ pub struct Problem {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
-    /// A [`CauseName`](hastmon_core::cause::CauseName).
+    /// A [`CauseName`](hastmon_replica::cause::CauseName).
     pub name: String,
     #[serde(flatten)]
     pub problem: Problem,

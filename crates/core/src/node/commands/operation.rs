@@ -235,7 +235,7 @@ const fn starts(operation: &Operation) -> bool {
 
 /// The problems that keep a resource from running, as `status` shows them.
 fn why_down(detail: &StatusDetail) -> Option<String> {
-    let severe = detail.findings.iter().filter(|it| it.is_severe()).map(crate::finding::Finding::text);
+    let severe = detail.findings.iter().filter(|it| it.is_severe()).map(hastmon_replica::finding::Finding::text);
     let reasons: Vec<String> = severe.chain(detail.waiting_for.clone()).map(|text| text.to_string()).collect();
     (detail.runs_on.is_none() && !reasons.is_empty()).then(|| reasons.join("; "))
 }

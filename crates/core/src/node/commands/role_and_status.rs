@@ -4,14 +4,15 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::cause::CauseName;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::Finding;
+use hastmon_replica::message::Message;
+
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
-use crate::finding::Finding;
 use crate::io::caller::Credentials;
 use crate::io::session::RemoteReport;
 use crate::node::{Client, ConnId, Daemon, DaemonStep, STOPPING};
-use crate::reason::message::Message;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};

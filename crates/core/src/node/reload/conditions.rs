@@ -4,8 +4,9 @@ use alloc::format;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
+use hastmon_replica::finding::Finding;
+
 use crate::config::DEFAULT_START_TIMEOUT;
-use crate::finding::Finding;
 use crate::hooks::Hook;
 use crate::hooks::failures::subject_of;
 use crate::node::Daemon;

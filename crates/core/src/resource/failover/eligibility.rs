@@ -2,12 +2,14 @@
 
 use alloc::string::String;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::config::Program;
 use crate::eligibility::{self, Eligibility, HostFacts};
 use crate::event::{Event, StaysSecondary};
 use crate::lease::timing::complaints_needed;
 use crate::readiness::NoFailover;
-use crate::reason::message::{Message, public};
 use crate::resource::context::Context;
 use crate::resource::inbound::PeerStatus;
 use crate::resource::{Supervisor, WorkerProcess};

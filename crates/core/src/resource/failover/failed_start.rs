@@ -4,6 +4,9 @@
 
 use alloc::string::{String, ToString as _};
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::config::part_output::LineState;
 use crate::eligibility::is_eligible_peer;
 use crate::event::{GiveUpReason, RoleReason};
@@ -12,7 +15,6 @@ use crate::hooks::failures::part_message;
 use crate::io::action::Action;
 use crate::readiness::NoFailover;
 use crate::reason::Reason;
-use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize_to;
 use crate::resource::{Context, Supervisor};
 use crate::role::RoleMachine;

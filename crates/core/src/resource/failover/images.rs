@@ -6,12 +6,14 @@
 
 use alloc::string::String;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::config::part_output::MISSING_IMAGE;
 use crate::images::{self, ImageFacts, LastStart};
 use crate::io::action::Action;
 use crate::readiness::NoFailover;
 use crate::reason::Reason;
-use crate::reason::message::{Message, public};
 use crate::resource::{Context, Supervisor};
 use crate::restriction::Maintenance;
 use crate::role::RoleMachine;

@@ -7,6 +7,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::config::Resource;
 use crate::eligibility::Eligibility;
 use crate::event::{GiveUpReason, RoleReason};
@@ -15,7 +18,6 @@ use crate::lease::timing;
 use crate::lease::two_node::{is_fenced_pair, pins_votes};
 use crate::readiness::{NoFailover, NoVote, Readiness};
 use crate::reason::Reason;
-use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
@@ -144,7 +146,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
             ),
         optional: supervisor.role_machine().and_then(RoleMachine::optional_problem),
         has_slow_disk: supervisor.inbound().has_slow_disk(),
-        findings: supervisor.inbound().findings_of(&crate::finding::Source::NextStart).to_vec(),
+        findings: supervisor.inbound().findings_of(&hastmon_replica::finding::Source::NextStart).to_vec(),
         images: supervisor.inbound().images.clone(),
         awaits_rehearsal: supervisor.carryover.last_images.awaits_rehearsal,
         last_start: supervisor.carryover.last_images.start.clone(),

@@ -4,16 +4,17 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::cause::CauseName;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Relation};
+use hastmon_replica::public;
+
 use crate::config::{PairMode, Resource};
 use crate::event::{GiveUpReason, RoleReason};
-use crate::finding::{Finding, Relation};
 use crate::lease::pair_peer::MayBeAlone;
 use crate::lease::timing::silence_limit;
 use crate::lease::two_node::{PEER_RETRY_TIME, is_pair};
 use crate::lease::{VoteKind, VoteRequest, Voters};
 use crate::reason::NoContact;
-use crate::reason::message::public;
 use crate::resource::{Context, Supervisor};
 use crate::role::{Quorum, RoleMachine};
 use crate::time::Instant;

@@ -2,13 +2,14 @@
 
 use alloc::string::String;
 
+use hastmon_replica::message::Message;
+
 use super::pair::CANNOT_WRITE;
 use crate::config::Part;
 use crate::config::part_output::PartReport;
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::hooks::failures::part_message;
-use crate::reason::message::Message;
 use crate::resource::{Context, Supervisor};
 
 impl Supervisor {

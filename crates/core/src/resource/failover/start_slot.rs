@@ -9,12 +9,14 @@
 use alloc::string::String;
 use core::cmp::Reverse;
 
+use hastmon_replica::message::Message;
+use hastmon_replica::public;
+
 use crate::config::Resource;
 use crate::eligibility::Eligibility;
 use crate::event::{Event, GiveUpReason, RoleReason, StaysSecondary};
 use crate::lease::timing;
 use crate::lease::voter::Voter;
-use crate::reason::message::{Message, public};
 use crate::resource::{Context, Supervisor};
 use crate::role::Quorum;
 use crate::scheduler::start_queue::{QueueRank, QueueState};

@@ -3,7 +3,8 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use crate::cause::CauseName;
+use hastmon_replica::cause::CauseName;
+
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::report::status::lines;

@@ -10,10 +10,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::finding::{Finding, Source};
 use hastmon_replica::{Ancestry, Branch, LeaderReport, Origin, Rebuild};
 
 use crate::event::Event;
-use crate::finding::{Finding, Source};
 use crate::hooks::Hook;
 use crate::lease::record::VoteRecord;
 use crate::node::{Action, Input};
@@ -178,7 +178,7 @@ impl Cluster {
         let replies: Vec<_> =
             self.net.nodes[at].log.iter().filter(|action| matches!(action, Action::Reply { .. })).collect();
         let detail = self.net.detail(at, RESOURCE);
-        let findings: Vec<_> = detail.findings.iter().map(crate::finding::Finding::text).collect();
+        let findings: Vec<_> = detail.findings.iter().map(hastmon_replica::finding::Finding::text).collect();
         let shown = format!("{detail:?}\n{findings:?}\n{explained:?}\n{replies:?}");
         assert!(shown.contains(text), "{shown}");
     }
@@ -192,7 +192,8 @@ fn lacks_locale() -> Vec<hastmon_replica::FailedCheck> {
 fn failed_checks_of_the_primary_and_a_failing_next_start_are_reported_everywhere_and_move_nothing() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.stores[A].audit.findings = lacks_locale();
-    let next_start = Finding::new(crate::cause::CauseName::NextStartFails, false, "hastmon on c would not start again");
+    let next_start =
+        Finding::new(hastmon_replica::cause::CauseName::NextStartFails, false, "hastmon on c would not start again");
     cluster.net.give(C, crate::node::Input::Checked(Source::NextStart, [next_start.clone()].into()));
     cluster.run(30_000);
     for detail in [A, B, C].map(|at| cluster.net.detail(at, RESOURCE)) {

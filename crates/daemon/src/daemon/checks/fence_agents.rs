@@ -3,13 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
 use hastmon_core::config::{Config, Resource};
-use hastmon_core::finding::{Finding, Source};
-use hastmon_core::reason::message::Message;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::fence;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Source};
+use hastmon_replica::message::Message;
 use tokio::sync::{mpsc, oneshot};
 
 use super::schedule::Pace;

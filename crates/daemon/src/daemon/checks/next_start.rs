@@ -4,13 +4,13 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
 use hastmon_core::config::Host;
-use hastmon_core::finding::{Finding, Source};
-use hastmon_core::reason::message::Message;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::{clock, thread};
 use hastmon_host::script::printable;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Source};
+use hastmon_replica::message::Message;
 use tokio::sync::mpsc;
 
 use super::schedule::Pace;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hastmon_core::finding::Finding;
 use hastmon_core::time::Instant;
+use hastmon_replica::finding::Finding;
 
 /// After a change, each pause is this many times the last one. The further runs see a reload by a signal, and files
 /// that are opened late.

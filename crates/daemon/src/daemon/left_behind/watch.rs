@@ -7,10 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::cause::CauseName;
-use hastmon_core::finding::{Finding, Source};
 use hastmon_core::node::{Daemon, Input};
-use hastmon_core::reason::message::Message;
 use hastmon_core::report::serving::is_primary;
 use hastmon_core::types::Role;
 use hastmon_host::net::resolver::Resolver;
@@ -19,6 +16,9 @@ use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use hastmon_host::script::printable;
 use hastmon_left_behind::{Entry, Order, Scope, Signs, is_compared};
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::finding::{Finding, Source};
+use hastmon_replica::message::Message;
 use tokio::sync::mpsc;
 
 use super::{Search, new_order};

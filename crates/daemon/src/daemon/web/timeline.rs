@@ -1,10 +1,10 @@
 //! Selects the events from which the page draws its timeline. Only the listed fields of the listed events are served.
 
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
-use hastmon_core::reason::message::HIDDEN;
 use hastmon_core::types::{Role, State};
 use hastmon_host::cluster::history::{HistoryQuery, MergedHistory};
 use hastmon_host::history::HistoryLine;
+use hastmon_replica::message::HIDDEN;
 use serde::Serialize;
 
 /// The longest range that the page shows.

@@ -1,7 +1,8 @@
 //! One of two hosts answers, but cannot write.
 
+use hastmon_replica::cause::CauseName;
+
 use super::*;
-use crate::cause::CauseName;
 use crate::hooks::Exit;
 use crate::testing::s;
 

@@ -12,10 +12,10 @@ use core::ops::{Add, Deref};
 pub const HIDDEN: &str = "[…]";
 
 /// Formats a public message. The arguments must be names, numbers or hastmon's own words, and never a [`Message`].
+#[macro_export]
 macro_rules! public {
-    ($($format:tt)*) => { $crate::reason::message::Message::public(alloc::format!($($format)*)) };
+    ($($format:tt)*) => { $crate::message::Message::formatted(format_args!($($format)*)) };
 }
-pub(crate) use public;
 
 /// A text in both forms. It is displayed, compared and dereferenced in its full form.
 #[derive(Clone, Default, Eq, serde::Serialize, serde::Deserialize)]
@@ -36,6 +36,11 @@ impl Message {
         Self::new(text.clone(), text)
     }
 
+    /// For [`public!`](crate::public).
+    pub fn formatted(text: fmt::Arguments<'_>) -> Self {
+        Self::public(alloc::fmt::format(text))
+    }
+
     /// The full form.
     pub fn as_str(&self) -> &str {
         &self.full
@@ -52,12 +57,12 @@ impl Message {
     }
 
     /// Changes both forms in the same way.
-    pub(crate) fn map(&self, change: impl Fn(&str) -> String) -> Self {
+    pub fn map(&self, change: impl Fn(&str) -> String) -> Self {
         Self::new(change(&self.full), change(&self.public))
     }
 
     /// Joins messages with semicolons. `None` if there are none.
-    pub(crate) fn join(messages: impl Iterator<Item = Self>) -> Option<Self> {
+    pub fn join(messages: impl Iterator<Item = Self>) -> Option<Self> {
         messages.reduce(|all, next| all + "; " + next)
     }
 }
@@ -112,23 +117,12 @@ impl fmt::Debug for Message {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::wire::nv::List;
 
     #[test]
     fn only_literals_and_declared_text_are_public() {
         let message = public!("on {}: ", 'a') + String::from("hunter2") + "; retrying";
         assert_eq!((&*message, message.public_form()), ("on a: hunter2; retrying", "on a: […]; retrying"));
-    }
-
-    #[test]
-    fn both_forms_cross_the_wire_and_text_of_older_nodes_is_hidden() {
-        let secret = || Message::from(String::from("hunter2"));
-        for sent in ["no primary".into(), secret(), Message::from("start: ") + secret(), Message::default()] {
-            let list = List::new().with_message("why", &sent);
-            assert_eq!(list.str("why"), Some(&*sent));
-            assert_eq!(list.fields().message("why").unwrap().public_form(), sent.public_form());
-        }
-        assert_eq!(List::new().with_str("why", "hunter2").fields().message("why").unwrap().public_form(), HIDDEN);
     }
 }

@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::CauseName;
-use crate::reason::message::{HIDDEN, Message, public};
+use crate::message::{HIDDEN, Message};
+use crate::public;
 
 /// How urgently an administrator is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -129,14 +130,14 @@ impl Finding {
 
     /// Sets the relation, if `it_is`.
     #[must_use]
-    pub(crate) fn related(self, relation: Relation, it_is: bool) -> Self {
+    pub fn related(self, relation: Relation, it_is: bool) -> Self {
         Self { relation: if it_is { relation } else { self.relation }, ..self }
     }
 
     /// Lays out a text of hastmon's own that is also logged, such as the report of a copy. Its sentences with a command
     /// become the remedies, and the others the detail. The text must be wholly public or wholly hidden.
     #[must_use]
-    pub(crate) fn explained(mut self, text: impl Into<Message>) -> Self {
+    pub fn explained(mut self, text: impl Into<Message>) -> Self {
         let text: Message = text.into();
         let piece = |piece: &str| Message::new(piece, if text.public_form() == text.as_str() { piece } else { HIDDEN });
         let mut facts = Vec::new();
