@@ -7,7 +7,7 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{AddressChange, Config, Part, Program, Resource};
-use crate::rollout::{CopyEffect, Effect};
+use crate::preview::{CopyEffect, Effect};
 use crate::types::Role;
 
 /// The settings of a resource whose change can interrupt it.

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use hastmon_cluster::call::{self, CallError, checked, json_of};
 use hastmon_host::alert::delivery::{TIMEOUT, TestResults};
-use hastmon_host::cluster::call::{self, CallError, checked, json_of};
 use hastmon_host::os::log::clean;
 
 use crate::client::{self, ControlError, print};

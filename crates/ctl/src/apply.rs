@@ -12,13 +12,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, checked, json_of};
+use hastmon_cluster::rollout::apply::{Apply, Trial};
+use hastmon_cluster::rollout::{Standings, plan, replacement_faults};
+use hastmon_cluster::verdict::of_added;
 use hastmon_core::config::Config;
-use hastmon_core::rollout::apply::{Apply, Trial};
-use hastmon_core::rollout::verdict::of_added;
-use hastmon_core::rollout::{Preview, Standings, plan, replacement_faults};
+use hastmon_core::preview::Preview;
 use hastmon_core::types::Role;
 use hastmon_host::cluster::apply::{Report, Step, files, request};
-use hastmon_host::cluster::call::{CallError, checked, json_of};
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::config_file::install::{Installation, UNDONE};
 use hastmon_host::config_file::snapshot::Snapshot;

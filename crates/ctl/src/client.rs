@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, DENIED, Relay};
 use hastmon_core::config::{Config, DEFAULT_CONTROL};
 use hastmon_core::types::ErrorCode;
 use hastmon_core::wire::MissingField;
@@ -15,7 +16,6 @@ use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, Versio
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{AboutReply, Entry, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_host::cluster::call::{CallError, DENIED, Relay};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::history::since;

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, CallError, checked, json_of, with_json};
+use hastmon_cluster::view::print::hang;
+use hastmon_cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use hastmon_core::report::replication::{human_bytes, transactions};
-use hastmon_host::cluster::call::{self, CallError, checked, json_of, with_json};
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
-use hastmon_host::cluster::print::hang;
-use hastmon_host::cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use hastmon_host::history::show::format_lines;
 use hastmon_host::os::log::clean;
 

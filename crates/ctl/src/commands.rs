@@ -21,18 +21,12 @@ use hastmon_host::os::{clock, log as log_sink, sysexits};
 use crate::cli::{self, CtlArgs, CtlCommand, NameKind, Shell};
 use crate::client::{self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status};
 use crate::explain::explain;
-use crate::images;
-use crate::man;
-use crate::probe;
-use crate::replication;
 use crate::replies::{exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply};
 use crate::setup::deploy;
-use crate::shorten;
 use crate::too_old::{status_and_version, with_version_checked};
-use crate::view;
 use crate::waiting::{self, Wait};
 use crate::watch::WatchOptions;
-use crate::{cluster, named_node, operate};
+use crate::{cluster, images, man, named_node, operate, probe, replication, shorten, view};
 
 /// The reply timeout for a reload. The daemon reads its configuration and checks the new parts, and both may hang.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -324,7 +318,7 @@ fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, Co
     let reply = with_version_checked(&control, query(&control, &request, status_and_version)?);
     let code = match &reply {
         Reply::Entries(entries) if json => {
-            print(&format!("{:#}\n", hastmon_host::cluster::status::json(entries)))?;
+            print(&format!("{:#}\n", hastmon_cluster::view::status::json(entries)))?;
             exit_code_of(entries)
         }
         reply => show_status_reply(reply)?,

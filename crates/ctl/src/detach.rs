@@ -1,5 +1,5 @@
 //! `hastmonctl detach`: gives a running resource back to its host, or takes it back. This module performs the steps, and
-//! `hastmon_core::rollout::detach` decides them.
+//! `hastmon_cluster::detach` decides them.
 
 mod boot_units;
 mod database;
@@ -8,10 +8,10 @@ pub(crate) mod standbys;
 
 use std::path::PathBuf;
 
+use hastmon_cluster::detach::{Answer, Ask, Detach, PrimaryWait, has_own_task};
+use hastmon_cluster::procedure::{Failure, Next, Procedure as _};
 use hastmon_core::config::{Part, Program, Resource};
 use hastmon_core::hooks::failures::public_name;
-use hastmon_core::rollout::detach::{Answer, Ask, Detach, PrimaryWait, has_own_task};
-use hastmon_core::rollout::{Failure, Next, Procedure as _};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::RoleReply;
@@ -19,11 +19,10 @@ use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::{clock, sysexits};
-use hastmon_parts::Part as _;
-use hastmon_parts::adoption;
 use hastmon_parts::detached::DetachMark;
 use hastmon_parts::marker::Marker;
 use hastmon_parts::sequence::Named;
+use hastmon_parts::{Part as _, adoption};
 
 use crate::cli::CtlArgs;
 use crate::client::ControlError::{self, Refused};

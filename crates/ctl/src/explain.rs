@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
+use hastmon_cluster::view::{Cause, ClusterView};
 use hastmon_core::report::PROBLEMS;
 use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
-use hastmon_host::cluster::view::{Cause, ClusterView};
 use hastmon_host::config_file::shell_quote;
 use hastmon_host::os::log::clean;
 use serde_json::{Value, json};

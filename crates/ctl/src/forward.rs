@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, checked};
 use hastmon_core::types::Role;
 use hastmon_core::wire::MissingField;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{Entry, ExplainReply, Reply, ResourceStatus, StatusReply, SwitchoverReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request, Via};
-use hastmon_host::cluster::call::{CallError, checked};
 
 use crate::client::{ControlError, call, query, query_within, status};
 

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::rollout::verdict::Verdict;
-use hastmon_host::cluster::call::{CallError, checked, json_of, op, with_json};
+use hastmon_cluster::call::{CallError, checked, json_of, op, with_json};
+use hastmon_cluster::verdict::Verdict;
 use hastmon_host::cluster::images::{ImageCall, ImageReply, OP};
 use hastmon_host::script::printable;
 use hastmon_parts::container::images::{Answer, RequestKind};

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{checked, json_of, op, with_json};
 use hastmon_core::config::{Program, Resource};
 use hastmon_core::types::Role;
-use hastmon_host::cluster::call::{checked, json_of, op, with_json};
 use hastmon_host::helper::parts::footprint;
 use hastmon_host::script::printable;
 use hastmon_left_behind::sockets::listeners;

@@ -8,10 +8,10 @@ mod standbys;
 
 use std::path::Path;
 
+use hastmon_cluster::maintenance::{Facts, Outcome, Place, Stage, Task, describe_maintenance};
+use hastmon_cluster::verdict::{self, Before, Verdict};
 use hastmon_core::lease::unseen::require_off;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::maintenance::{Facts, Outcome, Place, Stage, Task, describe_maintenance};
-use hastmon_core::rollout::verdict::{self, Before, Verdict};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
 use hastmon_host::config_file::ConfigSource;

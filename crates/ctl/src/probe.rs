@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::view::status::runs;
+use hastmon_cluster::view::{ClusterView, Severity};
 use hastmon_core::restriction::LONG_DRAIN;
 use hastmon_core::types::Role;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-use hastmon_host::cluster::status::runs;
-use hastmon_host::cluster::view::{ClusterView, Severity};
 use hastmon_host::os::clock;
 use hastmon_host::script::printable;
 use hastmon_replica::cause::CauseName;

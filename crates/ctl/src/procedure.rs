@@ -1,7 +1,7 @@
 //! Runs a command that the core has as a state machine: sends its requests and prints its progress.
 
-use hastmon_core::rollout::{Failure, Next, Procedure, Replies};
-use hastmon_host::cluster::call::CallError;
+use hastmon_cluster::call::CallError;
+use hastmon_cluster::procedure::{Failure, Next, Procedure, Replies};
 use hastmon_host::os::clock;
 use hastmon_host::script::printable;
 

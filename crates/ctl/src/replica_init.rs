@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::verdict::Verdict;
 use hastmon_core::config::{Part, Program};
 use hastmon_core::replication::{CopyDetail, CopyState, Initialization, ReplicaCommand};
 use hastmon_core::report::replication::human_bytes;
-use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::ConfigSource;

@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::CallError;
 use hastmon_core::replication::{CopyDetail, Discard, ReplicaCommand};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
-use hastmon_host::cluster::call::CallError;
 use hastmon_host::os::log::clean;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_replica::Act;

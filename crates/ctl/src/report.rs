@@ -7,11 +7,11 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, checked, json_of, with_json};
 use hastmon_core::config::{Config, ConfigFiles};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{Entry, ExplainReply, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request, Via};
-use hastmon_host::cluster::call::{self, checked, json_of, with_json};
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::config_file::{ConfigSource, LoadError};

@@ -1,18 +1,18 @@
-//! `hastmonctl takeover`: asks the operator, and performs the steps. `hastmon_core::rollout::takeover` decides them.
+//! `hastmonctl takeover`: asks the operator, and performs the steps. `hastmon_cluster::takeover` decides them.
 
 mod holder;
 
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::takeover::{self, Effect, Plan};
+use hastmon_cluster::verdict::Verdict;
+use hastmon_cluster::view::NodeView;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::takeover::{self, Effect, Plan};
-use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::last_release::is_too_old;
 use hastmon_core::wire::reply::{PauseReply, RoleReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
-use hastmon_host::cluster::view::NodeView;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::log::clean;
 use hastmon_host::os::{clock, sysexits};
@@ -175,7 +175,7 @@ fn await_service(control: &Path, Subject { name, detail: before, .. }: &Subject<
         };
         return Err(Refused(format!("it does NOT RUN on {me}: {why}. {state}Next: hastmonctl explain {name}")));
     }
-    let checks = hastmon_core::rollout::verdict::Before::of(before);
+    let checks = hastmon_cluster::verdict::Before::of(before);
     verdict::of_primary(control, name, &checks).map_err(|why| Refused(format!("it runs on {me}, but {why}")))?;
     print(&format!("{name}: runs on {me}\n"))
 }

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, REPORT, json_of, op};
+use hastmon_cluster::view::report::NodeFacts;
 use hastmon_core::types::Role;
 use hastmon_core::wire::MissingField;
 use hastmon_core::wire::last_release::{LAST_RELEASE, is_too_old};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{Entry, ResourceStatus, StatusReply};
-use hastmon_host::cluster::call::{CallError, REPORT, json_of, op};
-use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::config_file::shell_quote;
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::Finding;

@@ -1,10 +1,10 @@
-//! Waits for the verdict that ends a command. `hastmon_core::rollout::verdict` decides it.
+//! Waits for the verdict that ends a command. `hastmon_cluster::verdict` decides it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::rollout::verdict::{self, Before, Verdict};
+use hastmon_cluster::verdict::{self, Before, Verdict};
 use hastmon_host::os::clock;
 use hastmon_host::script::printable;
 

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
+use hastmon_cluster::view::causes::{self, Absence};
+use hastmon_cluster::view::print::hang;
+use hastmon_cluster::view::status::runs;
+use hastmon_cluster::view::{self, Severity};
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
 use hastmon_core::readiness::{Cause, Verdict};
 pub(crate) use hastmon_core::time::roughly;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-use hastmon_host::cluster::causes::{self, Absence};
-use hastmon_host::cluster::print::hang;
-use hastmon_host::cluster::status::runs;
-use hastmon_host::cluster::view::{self, Severity};
 use hastmon_host::config_file::shell_quote;
 use hastmon_host::os::log::clean;
 use hastmon_replica::finding::Finding;
@@ -259,9 +259,9 @@ fn item(sentence: &str) -> String {
 pub(crate) mod tests {
     use std::time::Duration;
 
+    use hastmon_cluster::view::status::json_of;
     use hastmon_core::types::{Role, State};
     use hastmon_core::wire::reply::WorkerStatus;
-    use hastmon_host::cluster::status::json_of;
     use serde_json::json;
 
     use super::*;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
+use hastmon_cluster::view::causes::without_numbers;
 use hastmon_core::time::Instant;
-use hastmon_host::cluster::causes::without_numbers;
 use hastmon_host::os::{clock, thread};
 use hastmon_host::script::printable;
 use hastmon_sys::sync::lock;

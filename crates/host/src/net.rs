@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use hastmon_cluster::call::UNREACHABLE_ADVICE;
 use hastmon_core::config::{Address, Family, Host, Key};
 use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, Version};
 use hastmon_core::wire::nv::List;
@@ -71,10 +72,6 @@ pub enum NetError {
     #[error("no answer within {0:?}: {UNREACHABLE_ADVICE}")]
     Timeout(std::time::Duration),
 }
-
-/// Advice for a host that does not answer.
-pub(crate) const UNREACHABLE_ADVICE: &str =
-    "check the power, cable and firewall of that host, and its address in the local configuration";
 
 /// Explains a connection error and what to check. The system's error number and text say neither.
 pub fn describe_io_error(error: &io::Error) -> String {

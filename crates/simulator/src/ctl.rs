@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::rollout::{Failure, Next, Procedure, Replies};
+use hastmon_cluster::procedure::{Failure, Next, Procedure, Replies};
 use hastmon_core::wire::nv::List;
 
 use crate::kernel::ids::HostId;

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::procedure::Failure;
 use hastmon_core::config::ReplicationMode;
 use hastmon_core::replication::{CopyOrder, ReplicaCommand};
 use hastmon_core::restriction::Scope;
-use hastmon_core::rollout::Failure;
 use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::operation::Operation;

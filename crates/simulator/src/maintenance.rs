@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::rollout::LOCK_TIME;
 use hastmon_core::config::{Config, ReplicationMode};
 use hastmon_core::lease::timing;
-use hastmon_core::rollout::LOCK_TIME;
 
 use crate::cluster::Cluster;
 use crate::ctl;

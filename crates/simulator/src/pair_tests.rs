@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::takeover;
 use hastmon_core::config::PairMode::{self, AddressOnBoth, PrimaryContinues};
 use hastmon_core::config::ReplicationMode::{self, Async, Strict, Sync};
 use hastmon_core::health::ProbeKind;
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Scope;
-use hastmon_core::rollout::takeover;
 use hastmon_core::types::Role;
 use hastmon_core::wire::operation::Operation;
 

@@ -3,14 +3,15 @@
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, checked, json_of};
+use hastmon_cluster::procedure::Failure;
+use hastmon_cluster::rollout::apply::{Answer, Apply, Ask};
+use hastmon_cluster::rollout::{GRACE, LOCK_TIME, Order, Standing, Standings, Step};
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Scope;
-use hastmon_core::rollout::apply::{Answer, Apply, Ask};
-use hastmon_core::rollout::{Failure, GRACE, LOCK_TIME, Order, Standing, Standings, Step};
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::{PauseReply, ReloadReply, SwitchoverReply};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_host::cluster::call::{CallError, checked, json_of};
 use hastmon_host::cluster::{apply, trial};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::os::clock;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_core::rollout::{Effect, give_back};
+use hastmon_cluster::call::checked;
+use hastmon_cluster::rollout::give_back;
+use hastmon_core::preview::Effect;
 use hastmon_host::cluster::apply::{RESOURCE, Report, Step, request};
-use hastmon_host::cluster::call::checked;
 use hastmon_host::script::printable;
 
 use super::commit;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use hastmon_cluster::rollout::LostUpdates;
 use hastmon_core::config::{Config, NodeName};
-use hastmon_core::rollout::LostUpdates;
 use hastmon_core::types::Role;
 use hastmon_host::cluster::apply::Report;
 use hastmon_host::cluster::apply_key::ApplyKey;

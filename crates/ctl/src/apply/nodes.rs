@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, checked};
 use hastmon_core::config::Config;
 use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::apply::{IDENTITY, Step, request};
 use hastmon_host::cluster::apply_key::ApplyKey;
-use hastmon_host::cluster::call::{CallError, checked};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::script::printable;

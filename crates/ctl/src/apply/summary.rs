@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hastmon_core::rollout::Effect;
+use hastmon_core::preview::Effect;
 use hastmon_host::cluster::apply::Report;
 use hastmon_host::script::printable;
 use serde_json::json;

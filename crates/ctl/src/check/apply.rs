@@ -4,10 +4,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call;
 use hastmon_core::config::Config;
 use hastmon_core::types::Role;
 use hastmon_host::cluster::apply_key::ApplyKey;
-use hastmon_host::cluster::call;
 use hastmon_host::config_file::check_apply_key;
 
 use super::{Remarks, ResourceNodes};

@@ -26,14 +26,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_cluster::view::Cause;
+use hastmon_cluster::view::causes::{self, Absence};
+use hastmon_cluster::view::print::hang;
 use hastmon_core::config::reachability::NodeAddresses;
 use hastmon_core::config::{Config, NodeName, Resource, SourceLocations};
 use hastmon_core::hooks::Exit;
 use hastmon_core::report::forecast::{Forecast, NodeSettings, forecast};
 use hastmon_core::types::Role;
-use hastmon_host::cluster::causes::{self, Absence};
-use hastmon_host::cluster::print::hang;
-use hastmon_host::cluster::view::Cause;
 use hastmon_host::config_file::{ConfigSource, LoadError, shell_quote};
 use hastmon_host::script::file::why_it_cannot_start;
 use hastmon_replica::cause::CauseName;

@@ -3,12 +3,12 @@
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
+use hastmon_cluster::call::{RELOAD_PLAN, json_of, op, with_json};
 use hastmon_core::config::{AddressChange, Config, Resource};
 use hastmon_core::pause::renamed_too_early;
+use hastmon_core::preview::{Effect, Preview};
 use hastmon_core::reload_plan::Definition;
-use hastmon_core::rollout::{Effect, Preview};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-use hastmon_host::cluster::call::{RELOAD_PLAN, json_of, op, with_json};
 
 use super::Remarks;
 use crate::client::{REPLY_TIMEOUT, call};

@@ -1,6 +1,6 @@
 //! The steps of a detach that `hastmonctl postgresql` performs.
 
-use hastmon_core::rollout::detach::TaskCommand;
+use hastmon_cluster::detach::TaskCommand;
 use hastmon_parts::postgresql::{Postgresql, Task};
 
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};

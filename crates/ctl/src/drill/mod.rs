@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use hastmon_cluster::verdict::Before;
 use hastmon_core::config::Resource;
 use hastmon_core::pause::Pause;
 use hastmon_core::readiness::Cause;
-use hastmon_core::rollout::verdict::Before;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{checked, json_of, op};
 use hastmon_core::route::Reach;
-use hastmon_host::cluster::call::{checked, json_of, op};
 use hastmon_host::os::clock;
 use hastmon_host::route::reach::{Attempt, OP};
 use serde_json::{Value, json};

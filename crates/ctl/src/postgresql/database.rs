@@ -1,12 +1,12 @@
-//! One database on this node: carries out the requests of a task, whose order `hastmon_core::rollout::maintenance` decides.
+//! One database on this node: carries out the requests of a task, whose order `hastmon_cluster::maintenance` decides.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_cluster::maintenance::{self, Ask, Facts, Hold, Outcome, Stage};
 use hastmon_core::config::Resource;
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::maintenance::{self, Ask, Facts, Hold, Outcome, Stage};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::{PauseReply, ReloadReply, Reply, RoleReply};

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use hastmon_cluster::maintenance::Stage;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::maintenance::Stage;
 use hastmon_host::os::file::open_own;
 use hastmon_host::store::file_name::file_name;
 use hastmon_sys::files::{self, Replace, replace_file};

@@ -1,8 +1,8 @@
 //! Looks for another host that answers for a resource's addresses. A primary that is cut off from the other nodes may
 //! still be on the clients' network.
 
+use hastmon_cluster::takeover::{Effect, Plan};
 use hastmon_core::config::{Config, Part, Program, Resource};
-use hastmon_core::rollout::takeover::{Effect, Plan};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_parts::address::Address;
 

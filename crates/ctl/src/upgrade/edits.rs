@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use hastmon_core::config::{Config, Resource};
+use hastmon_core::preview::{Effect, Preview};
 use hastmon_core::reason::NoContact;
-use hastmon_core::rollout::{Effect, Preview};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::check::reload;

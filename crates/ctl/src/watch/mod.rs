@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use hastmon_cluster::view::Severity;
 use hastmon_core::wire::request::ALL_RESOURCES;
-use hastmon_host::cluster::view::Severity;
 use hastmon_host::history::reader::{EventFilter, HistoryReader};
 use hastmon_host::os::thread::spawn;
 use hastmon_host::os::{clock, sysexits};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::view::Severity;
+use hastmon_cluster::view::print::hang;
 use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-use hastmon_host::cluster::print::hang;
-use hastmon_host::cluster::view::Severity;
 use hastmon_host::os::log::{clean, format_line};
 use hastmon_replica::finding::Finding;
 use jiff::Timestamp;

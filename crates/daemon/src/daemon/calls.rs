@@ -1,14 +1,15 @@
-//! Dispatches [calls](hastmon_host::cluster::call). Each runs as a task, so that the loop never waits for a node or a disk.
+//! Dispatches [calls](hastmon_cluster::call). Each runs as a task, so that the loop never waits for a node or a disk.
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, CallError, Relay, failure, is_read_only, json_of, with_json};
+use hastmon_cluster::view::report::NodeReport;
 use hastmon_core::node::{Client, Daemon, Input, NEEDS_SECRET};
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{self, Call, CallError, Caller, Relay, failure, is_read_only, json_of, with_json};
 use hastmon_host::cluster::history::{HistorySurvey, excerpt};
+use hastmon_host::cluster::incoming::{Call, Caller};
 use hastmon_host::cluster::peer::Peer;
-use hastmon_host::cluster::report::NodeReport;
 use hastmon_host::cluster::survey::Survey;
 use hastmon_host::cluster::transfer::CONTROL;
 use hastmon_host::os::task::spawn_local;

@@ -9,12 +9,13 @@ mod work;
 
 use std::rc::Rc;
 
+use hastmon_cluster::call::{CLIENT_HOLD, failure, json_of};
 use hastmon_core::client_hold::Notice;
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::io::clients::ClientOrder;
 use hastmon_core::node::{Daemon, RemoteOperator};
 use hastmon_core::types::Role;
-use hastmon_host::cluster::call::{CLIENT_HOLD, Call, Caller, failure, json_of};
+use hastmon_host::cluster::incoming::{Call, Caller};
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
 use tokio::sync::mpsc;

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_cluster::call::{failure, json_of, with_json};
 use hastmon_core::config::Program;
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{Call, Caller, failure, json_of, with_json};
 use hastmon_host::cluster::images::{ImageCall, ImageReply};
+use hastmon_host::cluster::incoming::{Call, Caller};
 use hastmon_host::os::clock;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::printable;

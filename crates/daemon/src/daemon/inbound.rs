@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
+use hastmon_cluster::call::{DENIED, is_read_only};
 use hastmon_core::config::Key;
 use hastmon_core::node::{Client, ConnId, Daemon, Input};
 use hastmon_core::wire::bundle::first_session;
@@ -19,7 +20,6 @@ use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::multipath::PathHeader;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::tag::{ReplayCache, TagCheck};
-use hastmon_host::cluster::call::{DENIED, is_read_only};
 use hastmon_host::net::multipath::{ClosingLinks, DialError, LinkTask, MultipathAcceptor, PeerLink};
 use hastmon_host::net::outbox::{OutboxError, outbox};
 use hastmon_host::net::secure::{Session, refuse};

@@ -11,12 +11,13 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{checked, failure, json_of, op, with_json};
 use hastmon_core::config::{Program, Resource};
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{Call, checked, failure, json_of, op, with_json};
+use hastmon_host::cluster::incoming::Call;
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;

@@ -53,7 +53,7 @@ use hastmon_core::resource::recovery::RecoveredState;
 use hastmon_core::resource::recovery::saved_roles::SavedRoles;
 use hastmon_core::time::Instant;
 use hastmon_core::worker::{WaitingWorker, WorkerReport};
-use hastmon_host::cluster::call::Call;
+use hastmon_host::cluster::incoming::Call;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::net::resolver::{REFRESH_INTERVAL, Resolver};

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{failure, json_of, op, with_json};
 use hastmon_core::node::Daemon;
 use hastmon_core::types::Role;
-use hastmon_host::cluster::call::{Call, Caller, failure, json_of, op, with_json};
+use hastmon_host::cluster::incoming::{Call, Caller};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeMap;
 
+use hastmon_cluster::call::CallError;
+use hastmon_cluster::rollout;
+use hastmon_cluster::view::ClusterView;
+use hastmon_cluster::view::report::NodeFacts;
 use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part, ReplicatedKind};
 use hastmon_core::event::Event;
 use hastmon_core::reload_plan::Definitions;
-use hastmon_core::{client_hold, rollout, route};
+use hastmon_core::{client_hold, route};
 use hastmon_host::alert::delivery::TestResults;
 use hastmon_host::cluster::apply;
-use hastmon_host::cluster::call::CallError;
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
 use hastmon_host::cluster::images::{self, ImageCall, ImageReply};
-use hastmon_host::cluster::report::NodeFacts;
-use hastmon_host::cluster::view::ClusterView;
 use hastmon_host::history;
 use hastmon_host::route::reach::Attempt;
 use hastmon_left_behind as left_behind;

@@ -4,6 +4,7 @@
 
 use std::error::Error;
 
+use hastmon_cluster::call;
 use hastmon_core::wire::bundle::{self, Bundle};
 use hastmon_core::wire::multipath::{PathHeader, SequenceHeader};
 use hastmon_core::wire::nv::{self, List};
@@ -14,7 +15,7 @@ use hastmon_core::wire::reply::{
 };
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::v0_session::{Heartbeat, LegacyReply};
-use hastmon_host::cluster::{apply, call, trial};
+use hastmon_host::cluster::{apply, trial};
 use hastmon_testing::golden::{assert_rewritten, samples, with_dropped};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -125,7 +126,7 @@ fn status_json_has_the_released_keys_and_values() {
     assert_rewritten("status_json.txt", |number, _| {
         let (_, reply) = &replies[number.parse::<usize>().unwrap()];
         match StatusReply::decode(&to_list(reply)) {
-            Ok(Reply::Entries(entries)) => Ok(hastmon_host::cluster::status::json(&entries)),
+            Ok(Reply::Entries(entries)) => Ok(hastmon_cluster::view::status::json(&entries)),
             other => Err(format!("{other:?}")),
         }
     });

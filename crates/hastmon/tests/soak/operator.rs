@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hastmon_core::rollout::LOCK_TIME;
+use hastmon_cluster::rollout::LOCK_TIME;
+use hastmon_harness::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
+use hastmon_harness::time::pause;
+use hastmon_harness::waiting::now;
 use serde_json::Value;
 
 use crate::commands::{MISTAKE, Order, Scene};
 use crate::recoveries::advice::Decision;
-use hastmon_harness::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
-use hastmon_harness::time::pause;
-use hastmon_harness::waiting::now;
 
 /// An earlier OK may only mean that the last fault has not been noticed yet.
 const NOTICE_TIME: Duration = Duration::from_millis(1500);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use hastmon_cluster::view::Severity;
 use hastmon_core::config::{AlertFormat, AlertTarget};
 use hastmon_core::hooks::{Exit, HookOutcome};
 use hastmon_sys::program::{find, own_path_then};
@@ -13,7 +14,6 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::message::Message;
-use crate::cluster::view::Severity;
 use crate::os::realtime::Starter;
 use crate::script::one_shot;
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hastmon_cluster::view::causes::without_numbers;
+use hastmon_cluster::view::{Cause, ClusterView, Health, NodeView, ResourceView, Severity};
 use hastmon_core::alert::{Fact, LASTING, Sighting};
 use hastmon_core::types::Role;
 use sha2::{Digest as _, Sha256};
-
-use crate::cluster::causes::without_numbers;
-use crate::cluster::view::{Cause, ClusterView, Health, NodeView, ResourceView, Severity};
 
 /// The silence after which a host counts as lost. A restart of its daemon takes less.
 const LOST: Duration = Duration::from_secs(7);

@@ -1,11 +1,11 @@
 //! The text of an alert, and its form as a mail or a chat message. Names and program output never become markup.
 
+use hastmon_cluster::view::{Cause, ClusterView, Severity, some_of};
 use hastmon_core::alert::{Fact, Record};
 use hastmon_core::config::masked_output;
 use hastmon_core::time::roughly;
 
 use super::facts::{MOVE, is_minority, is_moving, remedies};
-use crate::cluster::view::{Cause, ClusterView, Severity, some_of};
 use crate::os::log::clean;
 
 /// A line of a mail may have 998 bytes.
@@ -162,8 +162,9 @@ fn header_text(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hastmon_cluster::view::Way;
+
     use super::*;
-    use crate::cluster::view::Way;
 
     #[test]
     fn warning_about_a_lost_peer_names_the_command_for_a_reboot_without_it() {

@@ -1,9 +1,9 @@
 //! Encodes the messages between `hastmonctl apply` and the daemons.
 
-pub use hastmon_core::rollout::{Report, Step};
+use hastmon_cluster::call::{op, with_json};
+pub use hastmon_cluster::rollout::{Report, Step};
 use hastmon_core::wire::nv::List;
 
-use super::call::{op, with_json};
 use crate::config_file::snapshot::Snapshot;
 
 /// The name of the operation.

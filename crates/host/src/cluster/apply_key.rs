@@ -9,6 +9,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_cluster::call::failure;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
 use sha2::{Digest as _, Sha256};
@@ -16,7 +17,6 @@ use snow::params::DHChoice;
 use snow::resolvers::{CryptoResolver as _, DefaultResolver};
 use zeroize::Zeroizing;
 
-use super::call::failure;
 use crate::config_file::secret_file;
 
 /// The file beside the configuration that holds the private half.

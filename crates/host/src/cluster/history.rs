@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, json_of, with_json};
 use hastmon_core::event::Level;
 use hastmon_core::node::Daemon;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::call::{self, json_of, with_json};
 use super::peer::{Peer, ask_all};
 use crate::history::HistoryLine;
 use crate::history::reader::{EventFilter, HistoryReader};

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, checked};
 use hastmon_core::config::{Address, Config, Host, Key, Resource};
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
@@ -12,7 +13,6 @@ use hastmon_core::wire::nv::List;
 use hastmon_core::wire::remote_status::Inquiry;
 use tokio::task::JoinSet;
 
-use super::call::{CallError, checked};
 use super::transfer::{self, CONTROL};
 use crate::net::multipath::{DialRequest, PeerLink};
 use crate::net::resolver::Resolver;

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, CallError};
+use hastmon_cluster::rollout::Lineage;
+use hastmon_cluster::view::alert_notes::{ClusterNotes, Notes};
+use hastmon_cluster::view::merge::{Unasked, merge};
+use hastmon_cluster::view::report::NodeReport;
+use hastmon_cluster::view::{ClusterView, status};
 use hastmon_core::node::Daemon;
-use hastmon_core::rollout::Lineage;
 use hastmon_core::wire::nv::List;
 
-use super::alert_notes::{ClusterNotes, Notes};
-use super::call::{self, CallError};
-use super::merge::{Unasked, merge};
 use super::peer::{Peer, ask_all};
-use super::report::NodeReport;
-use super::status;
-use super::view::ClusterView;
 use crate::net::resolver::Resolver;
 use crate::os::clock;
 

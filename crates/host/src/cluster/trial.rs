@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use hastmon_core::rollout::Order;
+use hastmon_cluster::call::{op, with_json};
+use hastmon_cluster::rollout::Order;
 use hastmon_core::wire::nv::List;
-
-use super::call::{op, with_json};
 
 /// The name of the operation. It needs only the secret, because the change may have switched `remote_apply` off.
 pub const OP: &str = "trial";

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use hastmon_core::rollout::apply::{Answer, Apply, Ask, Trial};
-use hastmon_core::rollout::{Failure, GRACE, LOCK_TIME, Order, Report, Step, plan};
+use hastmon_cluster::procedure::Failure;
+use hastmon_cluster::rollout::apply::{Answer, Apply, Ask, Trial};
+use hastmon_cluster::rollout::{GRACE, LOCK_TIME, Order, Report, Step, plan};
 use hastmon_core::wire::reply::{ReloadReply, SwitchoverReply};
 use hastmon_core::wire::request::Request;
 

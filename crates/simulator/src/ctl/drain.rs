@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::drain::{Answer, Ask, Drain};
+use hastmon_cluster::procedure::Failure;
 use hastmon_core::restriction::Scope;
-use hastmon_core::rollout::Failure;
-use hastmon_core::rollout::drain::{Answer, Ask, Drain};
 use hastmon_core::types::Role;
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::{PauseReply, Reply, StatusReply, SwitchoverReply};

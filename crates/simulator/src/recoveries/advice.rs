@@ -2,9 +2,9 @@
 //! another. After a choice, the first command must not change sides. A takeover passes
 //! the checks of the real command, and may lose only the writes of the nodes that its question names.
 
+use hastmon_cluster::takeover;
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Scope;
-use hastmon_core::rollout::takeover;
 use hastmon_core::wire::operation::Operation;
 
 use super::{LONG, Site};

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use hastmon_cluster::procedure::Failure;
+use hastmon_cluster::rollout::{Order, Report, Standing, Step, Terms};
 use hastmon_core::client_hold::Notice;
 use hastmon_core::node::RemoteOperator;
-use hastmon_core::rollout::{Failure, Order, Report, Standing, Step, Terms};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::Request;
 

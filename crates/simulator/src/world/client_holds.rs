@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hastmon_cluster::procedure::Failure;
 use hastmon_core::client_hold::{HoldAction, HoldInput, Holds, Key, Notice, Outcome, Record, Setup, Work};
 use hastmon_core::io::clients::ClientOrder;
-use hastmon_core::rollout::Failure;
 use hastmon_core::time::Instant;
 
 use super::World;

@@ -6,8 +6,8 @@ mod watcher;
 use std::collections::BTreeMap;
 use std::rc::Weak;
 
-use hastmon_core::rollout::guard::{Guard, Record};
-use hastmon_core::rollout::{ApplyLock, Order, Phase, Report, Step, Terms};
+use hastmon_cluster::rollout::guard::{Guard, Record};
+use hastmon_cluster::rollout::{ApplyLock, Order, Phase, Report, Step, Terms};
 
 use super::World;
 use super::calls::Reply;

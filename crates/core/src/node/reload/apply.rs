@@ -13,10 +13,10 @@ use crate::node::reload::rename::RemovedResources;
 use crate::node::resources::Resources;
 use crate::node::{Action, Daemon, DaemonStep, MAX_NAMES, PeerProtocol};
 use crate::pause::PauseRecord;
+use crate::preview::{CopyEffect, Effect};
 use crate::reload_plan::{Definition, ReloadPlan, plan_reload};
 use crate::resource::recovery::RecoveredResource;
 use crate::resource::{Context, Supervisor};
-use crate::rollout::{CopyEffect, Effect};
 use crate::types::Role;
 use crate::worker::protocol::WaitingWorker;
 

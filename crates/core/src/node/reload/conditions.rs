@@ -6,6 +6,8 @@ use alloc::vec::Vec;
 
 use hastmon_replica::finding::Finding;
 
+use crate::condition::fault::{Fault, FaultKind};
+use crate::condition::{Condition, Conditions};
 use crate::config::DEFAULT_START_TIMEOUT;
 use crate::hooks::Hook;
 use crate::hooks::failures::subject_of;
@@ -14,8 +16,6 @@ use crate::report::parts;
 use crate::report::status::detail;
 use crate::resource::Supervisor;
 use crate::role::RoleMachine;
-use crate::rollout::fault::{Fault, FaultKind};
-use crate::rollout::{Condition, Conditions};
 use crate::time::Instant;
 use crate::wire::detail::StatusDetail;
 

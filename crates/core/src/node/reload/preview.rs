@@ -11,9 +11,9 @@ use super::losses::losses;
 use crate::config::{Config, Key, Part, Program, Resource};
 use crate::lease::unseen::cannot_remove;
 use crate::node::Daemon;
+use crate::preview::{Effect, Preview, RenameObstacle};
 use crate::reload_plan::{Definition, Definitions, plan_reload};
 use crate::resource::Supervisor;
-use crate::rollout::{Effect, Preview, RenameObstacle};
 use crate::time::Instant;
 use crate::types::{Role, State};
 

@@ -79,7 +79,7 @@ fn reload_reply_lists_the_resources_that_it_stops() {
 fn restart_of_a_starting_resource_is_announced() {
     let bench = DaemonBench::new("").hanging(Hook::Start).in_role(Role::Primary);
     let preview = bench.daemon.preview(bench.now, &config("exec /other"), 0).unwrap();
-    assert_eq!(preview.effects["r"], crate::rollout::Effect::Restarted);
+    assert_eq!(preview.effects["r"], crate::preview::Effect::Restarted);
 }
 
 #[test]

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_cluster::view::{ClusterView, Health, ResourceView, Severity};
 use hastmon_core::config::{Config, Part, WITNESS_STATE_DIRECTORY};
 use hastmon_core::replication::{CopyDetail, ReplicaCommand};
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::{self, ALL_RESOURCES};
 use hastmon_host::cli::CommonArgs;
 use hastmon_host::cluster::apply_key::ApplyKey;
-use hastmon_host::cluster::view::{ClusterView, Health, ResourceView, Severity};
 use hastmon_host::config_file::install::{self, Installation};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError, secret_file, text_file};

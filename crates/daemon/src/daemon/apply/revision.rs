@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, json_of, with_json};
+use hastmon_cluster::rollout::{Lineage, Lineages};
 use hastmon_core::config::Config;
 use hastmon_core::node::Daemon;
-use hastmon_core::rollout::{Lineage, Lineages};
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{self, json_of, with_json};
 use hastmon_host::cluster::peer::{Peer, ask_all};
 use hastmon_host::config_file::text_file;
 use hastmon_host::net::resolver::Resolver;

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, Relay, checked, json_of, with_json};
+use hastmon_cluster::rollout::guard::Guard;
+use hastmon_cluster::rollout::{Order, Phase, Terms};
 use hastmon_core::config::Config;
 use hastmon_core::node::Daemon;
-use hastmon_core::rollout::guard::Guard;
-use hastmon_core::rollout::{Order, Phase, Terms};
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{Call, CallError, Caller, Relay, checked, json_of, with_json};
+use hastmon_host::cluster::incoming::{Call, Caller};
 use hastmon_host::cluster::trial::{self, TERMS, TIMEOUT};
 use hastmon_host::config_file::install::Installation;
 use hastmon_host::config_file::snapshot::Snapshot;

@@ -8,12 +8,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, json_of, with_json};
 use hastmon_core::config::{Resource, Route};
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{self, json_of, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;

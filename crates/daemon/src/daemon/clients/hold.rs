@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{self, checked, failure, with_json};
 use hastmon_core::client_hold::{HoldAction, HoldInput, Holds, Notice, Record, Setup};
 use hastmon_core::config::Config;
 use hastmon_core::io::clients::ClientOrder;
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::resource::Supervisor;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{self, checked, failure, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};

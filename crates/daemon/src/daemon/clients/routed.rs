@@ -4,6 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{failure, with_json};
 use hastmon_core::client_hold::CONSOLE_TIMEOUT;
 use hastmon_core::config::{ProxyControl, Resource};
 use hastmon_core::io::clients::ClientReport;
@@ -12,7 +13,7 @@ use hastmon_core::resource::Supervisor;
 use hastmon_core::route::{Entrance, Reach};
 use hastmon_core::wire::nv::List;
 use hastmon_host::client_proxy::in_console;
-use hastmon_host::cluster::call::{Call, failure, with_json};
+use hastmon_host::cluster::incoming::Call;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{realtime, thread};

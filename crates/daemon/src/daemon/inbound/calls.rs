@@ -8,7 +8,7 @@ use hastmon_core::node::{ConnId, Input, RemoteOperator};
 use hastmon_core::pause::sanitize_operator;
 use hastmon_core::wire::CONTROL_LIMIT;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{Call, Caller};
+use hastmon_host::cluster::incoming::{Call, Caller};
 use hastmon_host::cluster::transfer::{self, CONTROL, KEEPALIVE, PIECE};
 use hastmon_host::net::multipath::PeerLink;
 use hastmon_host::net::secure::Session;

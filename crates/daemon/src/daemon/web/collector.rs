@@ -4,14 +4,13 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use hastmon_cluster::rollout::Lineage;
+use hastmon_cluster::view::{ClusterView, status};
 use hastmon_core::node::Daemon;
-use hastmon_core::rollout::Lineage;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use hastmon_host::cluster::history::HistorySurvey;
-use hastmon_host::cluster::status;
 use hastmon_host::cluster::survey::Survey;
-use hastmon_host::cluster::view::ClusterView;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::clock;
 use hyper::body::Bytes;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use hastmon_core::rollout::guard::{Act, Guard};
-use hastmon_core::rollout::{Order, Standings};
+use hastmon_cluster::rollout::guard::{Act, Guard};
+use hastmon_cluster::rollout::{Order, Standings};
 use hastmon_core::time::Instant;
 use hastmon_core::wire::reply::ReloadReply;
 use hastmon_core::wire::request::Request;

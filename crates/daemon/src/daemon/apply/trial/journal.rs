@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use hastmon_core::rollout::guard::Record;
+use hastmon_cluster::rollout::guard::Record;
 use hastmon_host::config_file::install;
 use hastmon_host::config_file::snapshot::Snapshot;
 use serde::{Deserialize, Serialize};

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_cluster::call::{CallError, json_of};
+use hastmon_cluster::rollout::guard::Act;
+use hastmon_cluster::rollout::{Order, Phase, Standing, Standings, give_back};
 use hastmon_core::event::Event;
-use hastmon_core::rollout::guard::Act;
-use hastmon_core::rollout::{Order, Phase, Standing, Standings, give_back};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_host::cluster::call::{CallError, json_of};
 use hastmon_host::cluster::trial::{self, TIMEOUT};
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
