@@ -50,7 +50,7 @@ pub enum Next<Ask> {
 }
 
 impl<Ask> Next<Ask> {
-    pub(super) fn now(asks: impl IntoIterator<Item = Ask>) -> Self {
+    pub(crate) fn now(asks: impl IntoIterator<Item = Ask>) -> Self {
         Self::Round(Duration::ZERO, asks.into_iter().collect())
     }
 }
@@ -70,7 +70,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub(super) fn followed_by(mut self, line: &str) -> Self {
+    pub(crate) fn followed_by(mut self, line: &str) -> Self {
         let (Self::Refused(text) | Self::Unsent(text) | Self::Lost(text)) = &mut self;
         text.extend(["\n", line]);
         self

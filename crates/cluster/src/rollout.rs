@@ -9,7 +9,7 @@ mod lineage;
 mod lock;
 mod message;
 mod outdated;
-mod overview;
+pub(crate) mod overview;
 mod rename;
 mod roll;
 pub(crate) mod terms;

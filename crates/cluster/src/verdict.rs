@@ -14,7 +14,7 @@ use crate::rollout::overview::View;
 use crate::rollout::terms::{PATIENCE, Standings, WORK_TIME, view_of};
 
 /// How long the checks of a server may take. The slowest one waits a minute for a call of `archive_command`.
-pub(super) const CHECK_TIME: Duration = Duration::from_secs(90);
+pub(crate) const CHECK_TIME: Duration = Duration::from_secs(90);
 
 /// The result of one look at a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Before {
         Self(copies.map(|copy| (copy.state == Some(CopyState::Writable), copy.findings.clone())).collect())
     }
 
-    pub(super) fn in_view(view: &View, name: &str) -> Self {
+    pub(crate) fn in_view(view: &View, name: &str) -> Self {
         Self(view.of(name).map(|(_, it)| (it.is_primary, it.findings.clone())).collect())
     }
 
@@ -55,7 +55,7 @@ impl Before {
     }
 
     /// The verdict on the server of one node.
-    pub(super) fn judge(&self, node: &str, is_primary: bool, findings: &[FailedCheck], is_pending: bool) -> Verdict {
+    pub(crate) fn judge(&self, node: &str, is_primary: bool, findings: &[FailedCheck], is_pending: bool) -> Verdict {
         match findings.iter().find(|finding| !self.has(is_primary, finding)) {
             Some(new) => Verdict::Failed(describe_finding(node, is_primary, new).to_string()),
             None if is_pending => Verdict::Pending(CHECK_TIME, format!("the server on {node} is being tested")),

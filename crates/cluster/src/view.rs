@@ -7,8 +7,9 @@ pub mod causes;
 mod choice;
 mod cut_link;
 mod headline;
-pub mod merge;
+mod merge;
 pub mod print;
+pub mod replies;
 pub mod report;
 pub mod status;
 
@@ -143,7 +144,7 @@ impl fmt::Display for Way {
 }
 
 /// Lists up to three names and counts more, because an alert shows one line.
-pub(crate) fn some_of(names: &[impl AsRef<str>]) -> String {
+pub fn some_of(names: &[impl AsRef<str>]) -> String {
     match names {
         [first, more @ ..] if more.len() >= 3 => format!("{} and {} more", first.as_ref(), more.len()),
         few => few.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(", "),

@@ -21,7 +21,9 @@ pub type Conditions = BTreeMap<String, Condition>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
+    /// The node has the role `primary`.
     pub is_primary: bool,
+    /// The resource runs on the node.
     pub runs: bool,
     /// This node's vote is bound to some node.
     pub is_held: bool,
@@ -65,6 +67,7 @@ pub struct Condition {
     /// The copy consists of directories, and makes a first copy or waits for a decision, as after a new `directory` line.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub awaits_files: bool,
+    /// The resource's `heartbeat_interval`.
     pub heartbeat: Duration,
     /// The `start_timeout`, if the file sets its own.
     pub start_time: Option<Duration>,

@@ -44,10 +44,9 @@ impl Reason<NoVote> {
     pub(crate) fn kept_for(holder: &str) -> Self {
         Self::new(NoVote::Kept, holder.to_string())
     }
-}
 
-impl From<Refusal> for Reason<NoVote> {
-    fn from(refusal: Refusal) -> Self {
+    /// The reason for a voter's refusal.
+    pub(crate) fn refused(refusal: Refusal) -> Self {
         match refusal {
             Refusal::ShuttingDown => Self::new(NoVote::Leaving, ""),
             Refusal::Pinned { holder } => Self::new(NoVote::Kept, holder),

@@ -237,7 +237,7 @@ impl ReplicationDetail {
 }
 
 /// One finding about the server on `node`. Its text comes from that server, so it is not public.
-pub(crate) fn describe_finding(node: &str, is_primary: bool, finding: &FailedCheck) -> Message {
+pub fn describe_finding(node: &str, is_primary: bool, finding: &FailedCheck) -> Message {
     let head = match finding.check {
         Check::Start => public!("the server on {node} would not start again: "),
         Check::Archive => public!("the WAL archive of {node} does not advance: "),

@@ -19,10 +19,10 @@ use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::{clock, sysexits};
-use hastmon_parts::detached::DetachMark;
-use hastmon_parts::marker::Marker;
-use hastmon_parts::sequence::Named;
-use hastmon_parts::{Part as _, adoption};
+use hastmon_part::detached::DetachMark;
+use hastmon_part::marker::Marker;
+use hastmon_part::sequence::Named;
+use hastmon_part::{Part as _, adoption};
 
 use crate::cli::CtlArgs;
 use crate::client::ControlError::{self, Refused};

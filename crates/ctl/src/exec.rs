@@ -249,7 +249,7 @@ impl TestRun<'_> {
 
     fn limit(&self, event: &str) -> Duration {
         match event {
-            "position" => hastmon_parts::replicated_script::POSITION_TIMEOUT,
+            "position" => hastmon_part::replicated_script::POSITION_TIMEOUT,
             "start" | "promote" | "follow" => self.resource.start_timeout,
             "stop" | "demote" => self.resource.stop_timeout,
             "kill" => self.resource.stop_budget(),

@@ -8,7 +8,7 @@ use hastmon_cluster::call::{CallError, checked, json_of, op, with_json};
 use hastmon_cluster::verdict::Verdict;
 use hastmon_host::cluster::images::{ImageCall, ImageReply, OP};
 use hastmon_host::script::printable;
-use hastmon_parts::container::images::{Answer, RequestKind};
+use hastmon_services::images::{Answer, RequestKind};
 use hastmon_sys::random;
 
 use crate::client::{ControlError, call, confirm, print};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hastmon_core::config::DEFAULT_CONTROL;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_host::store::file_name::beside;
-use hastmon_parts::detached::DetachMark;
+use hastmon_part::detached::DetachMark;
 
 use crate::cli::CtlArgs;
 use crate::client::{ControlError, control_in_use};

@@ -19,7 +19,7 @@ use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_host::os::{clock, sysexits};
 use hastmon_host::script::printable;
-use hastmon_parts::detached::DetachMark;
+use hastmon_part::detached::DetachMark;
 
 use crate::client::{ControlError, call, confirm, done, operator, print, status};
 use crate::forward::{self, ask, detail_of, holder, remote_holder};

@@ -17,8 +17,8 @@ use hastmon_core::wire::operation::Operation;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::sysexits;
 use hastmon_host::script::printable;
-use hastmon_parts::detached::DetachMark;
-use hastmon_parts::postgresql::{self as server, Postgresql, Prepared};
+use hastmon_part::detached::DetachMark;
+use hastmon_postgresql::{self as server, Postgresql, Prepared};
 
 use self::database::Database;
 use self::journal::Record;

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::title;
-use hastmon_parts::unit::{self, Claims, Upkeep};
+use hastmon_services::unit::{self, Claims, Upkeep};
 
 /// The title of this process, which selects it.
 pub const TITLE: &str = "hastmon units";

@@ -14,10 +14,10 @@ mod system_root;
 use std::path::PathBuf;
 
 use hastmon_config::directory::DirectoryOptions;
-use hastmon_parts::Part;
-use hastmon_parts::disk::DiskWatch;
-use hastmon_parts::marker::Marker;
-use hastmon_parts::replica::ReplicaSetup;
+use hastmon_part::Part;
+use hastmon_part::marker::Marker;
+use hastmon_part::store::disk::DiskWatch;
+use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_replica::Replica;
 
 pub use self::plugin::DirectoryPlugin;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use hastmon_config::directory::DirectoryOptions;
-use hastmon_parts::adoption::Adoption;
-use hastmon_parts::disk::DiskWatch;
-use hastmon_parts::marker::Marker;
-use hastmon_parts::plugin::{Advice, Plugin, Supervision, Survey};
-use hastmon_parts::process::Launcher;
-use hastmon_parts::replica::ReplicaSetup;
-use hastmon_parts::watch::Watch;
-use hastmon_parts::{Part, PartState};
+use hastmon_part::adoption::Adoption;
+use hastmon_part::marker::Marker;
+use hastmon_part::process::Launcher;
+use hastmon_part::store::disk::DiskWatch;
+use hastmon_part::store::plugin::{Advice, Plugin, Supervision, Survey};
+use hastmon_part::store::replica::ReplicaSetup;
+use hastmon_part::watch::Watch;
+use hastmon_part::{Part, PartState};
 use hastmon_replica::Replica;
 
 use super::NEEDS_LINUX;

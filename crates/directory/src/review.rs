@@ -8,8 +8,8 @@ use std::{fs, io, slice};
 
 use hastmon_config::directory::{DirectoryOptions, HOST_DIRECTORIES};
 use hastmon_config::{Config, Part};
-use hastmon_parts::exclude::{self, Excludes};
-use hastmon_parts::volume;
+use hastmon_part::store::exclude::{self, Excludes};
+use hastmon_part::store::volume;
 use hastmon_sys::place::Place;
 
 use super::{Tree, servers};

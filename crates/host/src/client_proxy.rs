@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Host, Pgbouncer};
 use hastmon_core::hooks::Exit;
-use hastmon_parts::pgbouncer::{Console, Login};
+use hastmon_postgresql::pgbouncer::{Console, Login};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 

@@ -15,15 +15,16 @@ pub mod script;
 pub mod store;
 
 use hastmon_core::config::{Part, ReplicatedKind};
-use hastmon_directory::DirectoryPlugin;
-use hastmon_parts::plugin::Plugin;
+use hastmon_part::store::plugin::Plugin;
 
-/// The implementation of a built-in replicated part; `None` for any other part.
+/// The engine of a built-in replicated part; `None` for any other part. This is the only list of the engines.
 pub fn plugin_of(part: &Part) -> Option<Box<dyn Plugin + '_>> {
-    match part {
-        Part::Replicated { kind: ReplicatedKind::Directory, path, options } => {
-            Some(Box::new(DirectoryPlugin { path, options }))
-        }
-        _ => hastmon_parts::store_plugin(part),
-    }
+    let Part::Replicated { kind, path, options } = part else { return None };
+    Some(match kind {
+        ReplicatedKind::Directory => Box::new(hastmon_directory::DirectoryPlugin { path, options }),
+        ReplicatedKind::Drbd => Box::new(hastmon_drbd::DrbdPlugin { path, options }),
+        ReplicatedKind::Mariadb => Box::new(hastmon_mariadb::MariadbPlugin { path, options }),
+        ReplicatedKind::Postgresql => Box::new(hastmon_postgresql::PostgresqlPlugin { path, options }),
+        ReplicatedKind::Redis => Box::new(hastmon_redis::RedisPlugin { path, options }),
+    })
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use hastmon_core::config::Program;
 use hastmon_core::hooks::Exit;
 use hastmon_core::types::Role;
-use hastmon_parts::script_group::ScriptGroup;
+use hastmon_part::script_group::ScriptGroup;
 use rustix::process::Pid;
 use tokio::process::{Child, Command};
 
@@ -49,7 +49,7 @@ pub fn prepare_in(
     reason: &str,
 ) -> io::Result<Command> {
     let is_hook_of_detached = matches!(event, "start" | "stop" | "kill" | "status" | "role")
-        && hastmon_parts::detached::DetachMark::new(name, node).is_set();
+        && hastmon_part::detached::DetachMark::new(name, node).is_set();
     let mut command = match exec {
         // The script of a detached resource must not stop it.
         Program::Script(_) if is_hook_of_detached => parts::command(&[])?.into(),

@@ -54,7 +54,7 @@ pub struct Claim {
     /// A quorum has given such pins to an earlier claim of this node. Its members are not known.
     has_inherited_pins: bool,
     /// With two voters: whether the peer's vote counts without a reply.
-    pub(crate) peer: Assumption,
+    pub peer: Assumption,
 }
 
 /// How long votes are to stay pinned, unless the holder asks for something else.

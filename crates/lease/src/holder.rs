@@ -13,7 +13,7 @@ use super::{FOREVER, Grant, LeaseTerms, Release, StopBudget, Voters};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseHolder {
     /// Counts the votes. Each role machine begins a new claim, because replies to its predecessor no longer arrive.
-    pub(crate) claim: Claim,
+    pub claim: Claim,
     usage: ClaimUsage,
     earlier: EarlierLease,
     /// The stop budget of the earlier lease, on which the voters' promises are based.
@@ -78,26 +78,26 @@ impl LeaseHolder {
     }
 
     /// Keeps the lease that a secondary has won for the primary that follows it.
-    pub(crate) const fn pass_on(&mut self) {
+    pub const fn pass_on(&mut self) {
         self.usage = ClaimUsage::PassedOn;
     }
 
     /// Undoes [`pass_on`](Self::pass_on), because the node does not become primary after all.
-    pub(crate) fn cancel_pass_on(&mut self) {
+    pub fn cancel_pass_on(&mut self) {
         if self.usage == ClaimUsage::PassedOn {
             self.usage = ClaimUsage::Unused;
         }
     }
 
     /// Sets whether a running resource may continue under the earlier lease.
-    pub(crate) fn set_may_continue(&mut self, may_continue: bool) {
+    pub fn set_may_continue(&mut self, may_continue: bool) {
         let state = if may_continue { EarlierLease::MayContinue } else { EarlierLease::Unreleased };
         self.earlier = self.earlier.end().map_or(EarlierLease::None, state);
     }
 
     /// Begins the claim of a new role machine. A lease that was passed on continues, unless it has expired. The machine
     /// then requests a new one; the votes are still bound to this node.
-    pub(crate) fn begin_role(&mut self, now: Instant, mut claim: Claim, is_primary: bool) {
+    pub fn begin_role(&mut self, now: Instant, mut claim: Claim, is_primary: bool) {
         let grant = self.grant().filter(|grant| is_primary && self.usage == ClaimUsage::PassedOn && now < grant.until);
         grant.into_iter().for_each(|grant| claim.resume(grant));
         claim.observe_epoch(self.claim.highest_epoch());
@@ -106,7 +106,7 @@ impl LeaseHolder {
     }
 
     /// Ends the claim of a role machine. A lease that it has not released becomes the earlier lease.
-    pub(crate) fn end_role(&mut self) {
+    pub fn end_role(&mut self) {
         self.earlier_budget = self.permit_end().map(|_| self.budget()).or(self.earlier_budget);
         self.earlier = self.end().map_or(EarlierLease::None, EarlierLease::Unreleased);
         if self.usage == ClaimUsage::Primary {
@@ -120,13 +120,13 @@ impl LeaseHolder {
     }
 
     /// The lease that the claim has won, even if it has expired.
-    pub(crate) fn grant(&self) -> Option<Grant> {
+    pub fn grant(&self) -> Option<Grant> {
         Some(Grant { epoch: self.claim.epoch()?, until: self.claim.until()?, terms: self.claim.terms() })
     }
 
     /// The end of the lease that this node holds or held as primary. `None` once it has been released, and for a forced
     /// lease, which has no end.
-    pub(crate) fn end(&self) -> Option<Instant> {
+    pub fn end(&self) -> Option<Instant> {
         match self.primary_claim() {
             Some(claim) if claim.is_forced() => None,
             claim => claim.and_then(Claim::until).or(self.earlier.end()),
@@ -134,46 +134,46 @@ impl LeaseHolder {
     }
 
     /// Until when a running resource may continue under the earlier lease.
-    pub(crate) const fn may_continue_until(&self) -> Option<Instant> {
+    pub const fn may_continue_until(&self) -> Option<Instant> {
         if let EarlierLease::MayContinue(until) = self.earlier { Some(until) } else { None }
     }
 
     /// Until when the current worker may let the resource run. `None` if it may not run.
-    pub(crate) fn permit_end(&self) -> Option<Instant> {
+    pub fn permit_end(&self) -> Option<Instant> {
         let earlier = self.may_continue_until().filter(|_| !is_disabled(Rule::KeepUntil));
         self.primary_claim().and_then(Claim::until).or(earlier)
     }
 
     /// The epoch in which the current worker may start the resource.
-    pub(crate) fn permit_epoch(&self) -> Option<u64> {
+    pub fn permit_epoch(&self) -> Option<u64> {
         self.primary_claim()?.epoch()
     }
 
     /// How long stopping may take after [`permit_end`](Self::permit_end).
-    pub(crate) fn budget(&self) -> StopBudget {
+    pub fn budget(&self) -> StopBudget {
         self.earlier_budget.filter(|_| self.permit_epoch().is_none()).unwrap_or(self.claim.terms().budget)
     }
 
     /// Lets a running resource continue under the earlier lease no longer than until `end`.
-    pub(crate) fn limit_earlier(&mut self, end: Instant) {
+    pub fn limit_earlier(&mut self, end: Instant) {
         if let EarlierLease::MayContinue(until) = &mut self.earlier {
             *until = end.min(*until);
         }
     }
 
     /// Makes the worker stop the resource at once, because another node has taken over.
-    pub(crate) const fn expire_earlier(&mut self, now: Instant) {
+    pub const fn expire_earlier(&mut self, now: Instant) {
         self.earlier = EarlierLease::MayContinue(now);
     }
 
     /// Forgets the earlier lease. Call this once the resource has stopped, or runs under the current claim.
-    pub(crate) const fn clear_earlier(&mut self) {
+    pub const fn clear_earlier(&mut self) {
         self.earlier = EarlierLease::None;
     }
 
     /// Forgets pinned votes on which no permit rests. They may be released at any time, so no later primary may rely on
     /// them.
-    pub(crate) fn clear_unused_pin(&mut self) {
+    pub fn clear_unused_pin(&mut self) {
         if self.earlier == EarlierLease::Unreleased(FOREVER) {
             self.clear_earlier();
         }
@@ -181,7 +181,7 @@ impl LeaseHolder {
 
     /// Handles the release of this node's own vote. A primary's permit is not affected: the primary gives that up
     /// itself, before it releases the votes of its peers.
-    pub(crate) fn on_own_release(&mut self, release: &Release) {
+    pub fn on_own_release(&mut self, release: &Release) {
         if !release.was_held && self.end() != Some(FOREVER) {
             return;
         }

@@ -50,7 +50,7 @@ pub fn with_drift(span: Duration) -> Duration {
 
 /// How far the epoch of a forced lease jumps ahead. No voter has agreed to that epoch, so it must be too high for
 /// another node to win in the meantime: scripts that lock out lower epochs must keep the right node.
-pub(crate) const FORCED_EPOCH_JUMP: u64 = 1 << 20;
+pub const FORCED_EPOCH_JUMP: u64 = 1 << 20;
 
 /// The end time of something that never ends.
 pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
@@ -365,7 +365,7 @@ pub struct Release {
 
 impl Release {
     /// A release of all votes up to `epoch` of a node that runs nothing, without a successor.
-    pub(crate) fn all_votes(node: &str, epoch: u64) -> Self {
+    pub fn all_votes(node: &str, epoch: u64) -> Self {
         Self { node: node.to_string(), epoch, successor: None, reserve: Duration::ZERO, was_held: true }
     }
 }
@@ -404,7 +404,8 @@ pub enum AssumedVote {
 }
 
 impl AssumedVote {
-    pub(crate) fn node(&self) -> &str {
+    /// The peer.
+    pub fn node(&self) -> &str {
         let (Self::Off(node) | Self::Pinned(node)) = self;
         node
     }

@@ -157,9 +157,11 @@ impl PairPeer {
 
 /// The right to assume the vote of a peer that is merely missing. The supervisor grants and withdraws it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) enum MayBeAlone {
+pub enum MayBeAlone {
+    /// The peer must reply.
     #[default]
     No,
+    /// This node has the casting vote.
     ByCastingVote,
     /// `allow_address_on_both` is on.
     WithAddress,
@@ -183,7 +185,8 @@ pub struct Assumption {
     departed: Option<String>,
     /// With a fence script: the peer, if it has pinned its vote to the lease held here.
     pinned_by: Option<String>,
-    pub(crate) may_be_alone: MayBeAlone,
+    /// Whether a missing peer counts too.
+    pub may_be_alone: MayBeAlone,
 }
 
 impl Assumption {
@@ -239,7 +242,7 @@ impl Assumption {
     }
 
     /// Handles a change of the voter set, to which an earlier departure does not apply.
-    pub(crate) fn on_new_voters(&mut self) {
+    pub fn on_new_voters(&mut self) {
         self.departed = None;
     }
 
@@ -249,7 +252,7 @@ impl Assumption {
     }
 
     /// The vote that the next daemon may assume. `peer` is the other voter.
-    pub(crate) fn for_next_daemon(&self, peer: Option<&str>) -> Option<AssumedVote> {
+    pub fn for_next_daemon(&self, peer: Option<&str>) -> Option<AssumedVote> {
         match (&self.assumed, &self.pinned_by) {
             (Some(node), _) if self.departed == self.assumed => Some(AssumedVote::Off(node.clone())),
             (Some(node), _) | (None, Some(node)) => Some(AssumedVote::Pinned(node.clone())),

@@ -229,13 +229,13 @@ fn parse_set(text: &str) -> Option<InSyncSet> {
 }
 
 /// The text without its last line, if that line is the correct checksum of the rest.
-pub(crate) fn verified_content(text: &str) -> Option<&str> {
+pub fn verified_content(text: &str) -> Option<&str> {
     let (content, checksum_line) = text.split_at_checked(text.len().checked_sub(CHECKSUM_LINE_LEN)?)?;
     (checksum_line == checksum(content)).then_some(content)
 }
 
 /// The checksum line for `verified_content`.
-pub(crate) fn checksum(content: &str) -> String {
+pub fn checksum(content: &str) -> String {
     format!("{CHECKSUM_NAME}{}\n", hastmon_config::hex(Sha256::digest(content).into_iter().take(CHECKSUM_SIZE)))
 }
 

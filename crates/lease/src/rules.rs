@@ -130,7 +130,7 @@ impl Rule {
 
 /// Whether a rule is disabled.
 #[inline]
-pub(crate) fn is_disabled(rule: Rule) -> bool {
+pub fn is_disabled(rule: Rule) -> bool {
     mutations::is_disabled(rule as u8)
 }
 

@@ -24,10 +24,10 @@ const MIN_SILENT_BEATS: u32 = 2;
 
 /// A node that cannot wait for TCP's retransmissions opens a new connection after the heartbeat interval divided by
 /// this number.
-pub(crate) const HURRY_DIVISOR: u32 = 8;
+pub const HURRY_DIVISOR: u32 = 8;
 
 /// A lease that was last renewed this long ago is overdue: the next renewal has had half a heartbeat to be answered.
-pub(crate) fn renewal_overdue_after(resource: &Resource) -> Duration {
+pub fn renewal_overdue_after(resource: &Resource) -> Duration {
     resource.heartbeat_interval * 3 / 2
 }
 

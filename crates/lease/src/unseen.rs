@@ -9,29 +9,34 @@ use super::in_sync::InSyncSet;
 
 /// The state of a voter that answers, which may be this node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Answer<'a> {
-    pub(crate) node: &'a str,
-    pub(crate) pinned_to: Option<&'a str>,
+pub struct Answer<'a> {
+    /// The node that has answered.
+    pub node: &'a str,
+    /// The node to which its vote is pinned.
+    pub pinned_to: Option<&'a str>,
     /// A voter without a set may have lost its record, and a pin with it.
-    pub(crate) set: Option<&'a InSyncSet>,
+    pub set: Option<&'a InSyncSet>,
     /// Its copy is writable.
-    pub(crate) leads: bool,
+    pub leads: bool,
 }
 
 /// All that one node knows about the pins of a resource.
 #[derive(Clone, Debug)]
-pub(crate) struct Poll<'a> {
-    pub(crate) answers: Vec<Answer<'a>>,
-    pub(crate) data_nodes: Vec<&'a str>,
-    pub(crate) voters: usize,
+pub struct Poll<'a> {
+    /// The answers that this node has.
+    pub answers: Vec<Answer<'a>>,
+    /// The nodes that may have a copy.
+    pub data_nodes: Vec<&'a str>,
+    /// The number of voters.
+    pub voters: usize,
     /// The votes that another node needs for a lease, including its own.
-    pub(crate) needed: usize,
+    pub needed: usize,
     /// The resource has `only_copy_needs_quorum off` or `primary_needs_peer off`.
-    pub(crate) pins_only_copy: bool,
+    pub pins_only_copy: bool,
 }
 
 /// The data nodes that do not answer, and may still be serving.
-pub(crate) fn unseen_primaries<'a>(poll: &Poll<'a>) -> Vec<&'a str> {
+pub fn unseen_primaries<'a>(poll: &Poll<'a>) -> Vec<&'a str> {
     let answers = || poll.answers.iter();
     let with_record = || answers().filter(|answer| answer.set.is_some());
     // Only a member is promoted, and only a primary adds members. A forced node's set proves nothing about the others.

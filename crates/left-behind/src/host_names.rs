@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use hastmon_config::Part;
-use hastmon_parts::exclude::copies;
-use hastmon_parts::footprint::{Footprint, Sign, written_files};
+use hastmon_part::footprint::{Footprint, Sign, written_files};
+use hastmon_part::store::exclude::copies;
 use hastmon_sys::host::host_name;
 
 use super::entry::Entry;

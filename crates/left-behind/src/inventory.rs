@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_config::{Part, ProcessLine};
-use hastmon_parts::exclude::copies;
-use hastmon_parts::footprint::{Footprint, Need, Sign};
+use hastmon_part::footprint::{Footprint, Need, Sign};
+use hastmon_part::store::exclude::copies;
 use hastmon_sys::proc;
 use hastmon_sys::program::now;
 use nix::unistd::{Gid, Group, Uid, User};

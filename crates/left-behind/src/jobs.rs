@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use hastmon_config::{Part, word};
-use hastmon_parts::unit::timers::host_timers;
+use hastmon_services::unit::timers::host_timers;
 
 use super::digest::digest;
 use super::entry::Entry;

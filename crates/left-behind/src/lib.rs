@@ -26,8 +26,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use hastmon_config::{Part, Program, ReplicatedKind, Resource, word};
-use hastmon_parts::footprint::{Footprint, Sign, Store, written_files};
-use hastmon_parts::{lockout, volume};
+use hastmon_part::footprint::{Footprint, Sign, Store, written_files};
+use hastmon_part::store::{lockout, volume};
 use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
 use hastmon_config::Part;
-use hastmon_parts::exclude::copies;
-use hastmon_parts::footprint::Footprint;
+use hastmon_part::footprint::Footprint;
+use hastmon_part::store::exclude::copies;
 
 use super::entry::Entry;
 use super::places::head_of;

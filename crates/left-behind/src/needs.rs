@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hastmon_config::word;
-use hastmon_parts::footprint::{Footprint, Input, Need};
+use hastmon_part::footprint::{Footprint, Input, Need};
 use nix::unistd::Group;
 
 use super::entry::Entry;

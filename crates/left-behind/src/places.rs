@@ -6,8 +6,8 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use hastmon_config::{Program, word};
-use hastmon_parts::exclude::NOT_ON_DISK;
-use hastmon_parts::footprint::{Sign, Store};
+use hastmon_part::footprint::{Sign, Store};
+use hastmon_part::store::exclude::NOT_ON_DISK;
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 

@@ -8,6 +8,8 @@ pub mod control_group;
 pub mod files;
 pub mod host;
 pub mod mounts;
+#[cfg(target_os = "linux")]
+pub mod packages;
 pub mod place;
 pub mod poll;
 pub mod proc;

@@ -15,9 +15,9 @@ use super::overview::View;
 /// of a ten-second outage for the undo.
 pub const GRACE: Duration = Duration::from_secs(5);
 /// The limit for a wait that costs clients nothing, such as for a replica to get in sync.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// The limit for running hooks and for copying data. It is the default `stop_timeout` of a database.
-pub(super) const WORK_TIME: Duration = Duration::from_secs(300);
+pub(crate) const WORK_TIME: Duration = Duration::from_secs(300);
 /// The pause between two looks at the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Each resource adds to that pause, so that daemons with thousands of them have time for their leases.
@@ -35,20 +35,20 @@ pub struct Terms {
     pub origin: String,
     /// The nodes that take part, in the order of the plan.
     pub nodes: Vec<String>,
-    pub(super) grace: Duration,
+    pub(crate) grace: Duration,
     /// For each node, the replicated resources that its reload interrupts.
-    pub(super) restarts: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) restarts: BTreeMap<String, BTreeSet<String>>,
     /// Those whose copy leaves the in-sync set when its server restarts.
-    pub(super) volatile: BTreeSet<String>,
+    pub(crate) volatile: BTreeSet<String>,
     /// The removed resources that the command stops.
-    pub(super) stops: BTreeSet<String>,
+    pub(crate) stops: BTreeSet<String>,
     /// The resources that no node had before.
-    pub(super) added: BTreeSet<String>,
-    pub(super) before: View,
+    pub(crate) added: BTreeSet<String>,
+    pub(crate) before: View,
 }
 
 impl Terms {
-    pub(super) fn restarts_on(&self, node: &str) -> impl Iterator<Item = &String> {
+    pub(crate) fn restarts_on(&self, node: &str) -> impl Iterator<Item = &String> {
         self.restarts.get(node).into_iter().flatten()
     }
 
@@ -142,7 +142,7 @@ impl Standing {
             || (self.phase == Phase::Trying && self.change.0 == me && self.change.1 != identity)
     }
 
-    pub(super) const fn undoes(&self, id: u64) -> bool {
+    pub(crate) const fn undoes(&self, id: u64) -> bool {
         self.id == id && matches!(self.phase, Phase::Undoing | Phase::Undone)
     }
 }
@@ -150,6 +150,6 @@ impl Standing {
 /// The nodes that have answered.
 pub type Standings = BTreeMap<String, Standing>;
 
-pub(super) fn view_of(standings: &Standings) -> View {
+pub(crate) fn view_of(standings: &Standings) -> View {
     View(standings.iter().map(|(node, of)| (node.clone(), of.conditions.clone())).collect())
 }

@@ -20,13 +20,16 @@ pub enum FaultKind {
 /// One fault. It is sent and stored, so it may only gain optional fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
+    /// What has failed.
     pub kind: FaultKind,
     /// The name of the hook, probe or part. It is unknown for a part that was replaced.
     pub subject: Option<String>,
+    /// The error.
     pub text: String,
 }
 
 impl Fault {
+    /// A fault of the hook, probe or part that `subject` names.
     pub fn new(kind: FaultKind, subject: String, text: &dyn ToString) -> Self {
         Self { kind, subject: Some(subject), text: text.to_string() }
     }

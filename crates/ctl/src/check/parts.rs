@@ -9,8 +9,8 @@ use hastmon_core::types::Role;
 use hastmon_host::helper::parts;
 use hastmon_host::helper::parts::server_lines_fault;
 use hastmon_host::plugin_of;
-use hastmon_parts::lockout;
-use hastmon_parts::sequence::Named;
+use hastmon_part::sequence::Named;
+use hastmon_part::store::lockout;
 use hastmon_sys::confinement::{self, Module};
 
 use super::{ErrorKind, Remarks, files, prefix};
@@ -20,7 +20,7 @@ const SHORT_STOP: Duration = Duration::from_secs(5);
 
 /// Checks the parts of a resource on `node`, the local node. A witness is skipped, because it does not need them.
 pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations, found: &mut Remarks) {
-    if let Some(why) = hastmon_parts::detached::DetachMark::new(&resource.name, node).obstacle() {
+    if let Some(why) = hastmon_part::detached::DetachMark::new(&resource.name, node).obstacle() {
         return found.error(format!("{}: {why}", resource.name));
     }
     let Program::Parts(parts) = &resource.exec else { return };

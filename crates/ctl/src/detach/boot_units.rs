@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use hastmon_core::config::{Part, ProcessLine};
-use hastmon_parts::sequence::Named;
+use hastmon_part::sequence::Named;
 use hastmon_sys::files::{Replace, replace_file};
 use hastmon_sys::systemctl;
 

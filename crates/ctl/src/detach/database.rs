@@ -1,7 +1,7 @@
 //! The steps of a detach that `hastmonctl postgresql` performs.
 
 use hastmon_cluster::detach::TaskCommand;
-use hastmon_parts::postgresql::{Postgresql, Task};
+use hastmon_postgresql::{Postgresql, Task};
 
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError;

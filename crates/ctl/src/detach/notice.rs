@@ -6,7 +6,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::sysexits;
-use hastmon_parts::detached::DetachMark;
+use hastmon_part::detached::DetachMark;
 
 use crate::cli::CtlArgs;
 use crate::client::{ControlError, about, control_in_use, print};

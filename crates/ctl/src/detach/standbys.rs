@@ -7,8 +7,8 @@ use hastmon_host::config_file::ConfigSource;
 use hastmon_host::helper::parts::{NODE, launcher, named};
 use hastmon_host::os::sysexits;
 use hastmon_host::plugin_of;
-use hastmon_parts::detached::DetachMark;
-use hastmon_parts::plugin::SHUTDOWN_TIME;
+use hastmon_part::detached::DetachMark;
+use hastmon_part::store::plugin::SHUTDOWN_TIME;
 use hastmon_sys::program;
 
 use crate::cli::CtlArgs;

@@ -4,7 +4,7 @@
 use std::io;
 
 use hastmon_core::config::{Program, Resource};
-use hastmon_parts::replicated_script::parse_position;
+use hastmon_part::replicated_script::parse_position;
 use hastmon_replica::{CopyState, Report};
 
 use super::{ContractReport, TestRun, UNKNOWN_EVENT, run_script};

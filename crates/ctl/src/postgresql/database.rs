@@ -14,7 +14,7 @@ use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::config_file::install::Installation;
 use hastmon_host::config_file::snapshot::Snapshot;
-use hastmon_parts::postgresql::{Postgresql, Task};
+use hastmon_postgresql::{Postgresql, Task};
 
 use super::journal::{Journal, Record};
 use super::line::{edit_line, line_of};

@@ -84,9 +84,9 @@ fn variables(part: &Part) -> Vec<(String, String)> {
             ProcessLine::of(words).environment.into_iter().map(|(name, value)| (name.into(), value.into())).collect()
         }
         #[cfg(target_os = "linux")]
-        Part::Compose(line) => hastmon_parts::container::compose::variables(line),
+        Part::Compose(line) => hastmon_services::compose::variables(line),
         #[cfg(target_os = "linux")]
-        Part::Unit(name) => hastmon_parts::unit::variables(name, UNIT_TIMEOUT),
+        Part::Unit(name) => hastmon_services::unit::variables(name, UNIT_TIMEOUT),
         _ => Vec::new(),
     }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use hastmon_core::config::{ComposeLine, Part, Program, Resource, word};
 use hastmon_host::helper::parts::footprint;
 use hastmon_left_behind as left_behind;
-use hastmon_parts::container::compose::networks_of;
-use hastmon_parts::volume;
+use hastmon_part::store::volume;
+use hastmon_services::compose::networks_of;
 
 use super::databases;
 use crate::cli::SetupArgs;

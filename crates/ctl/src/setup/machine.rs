@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use hastmon_core::config::word;
 use hastmon_left_behind as left_behind;
-use hastmon_parts::container::machine::{Engine, Machine};
-use hastmon_parts::footprint::{Sign, Store};
+use hastmon_part::footprint::{Sign, Store};
+use hastmon_services::machine::{Engine, Machine};
 
 use super::databases;
 use crate::cli::SetupArgs;

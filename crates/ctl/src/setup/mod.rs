@@ -16,12 +16,11 @@ use std::path::Path;
 use hastmon_core::config::{self, NodeName};
 use hastmon_host::cli::CommonArgs;
 use hastmon_host::cluster::apply_key::ApplyKey;
-use hastmon_host::config_file::text_file;
-use hastmon_host::config_file::{ConfigSource, LoadError, shell_quote};
+use hastmon_host::config_file::{ConfigSource, LoadError, shell_quote, text_file};
 use hastmon_host::helper::parts::footprint;
 use hastmon_host::plugin_of;
 use hastmon_left_behind::binds_addresses;
-use hastmon_parts::plugin::Advice;
+use hastmon_part::store::plugin::Advice;
 use hastmon_sys::host;
 use zeroize::Zeroizing;
 

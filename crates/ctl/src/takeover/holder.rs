@@ -4,7 +4,7 @@
 use hastmon_cluster::takeover::{Effect, Plan};
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::wire::detail::StatusDetail;
-use hastmon_parts::address::Address;
+use hastmon_part::address::Address;
 
 /// A probe can be lost, and waits only 20 ms. The addresses of a resource share this number of probes. They move
 /// together, so a resource with more addresses needs no more.

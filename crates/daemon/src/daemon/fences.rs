@@ -11,7 +11,7 @@ use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
 use hastmon_host::script::fence;
-use hastmon_parts::address::Address;
+use hastmon_part::address::Address;
 use tokio::sync::{mpsc, oneshot};
 
 use super::LoopEvent;

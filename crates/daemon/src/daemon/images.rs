@@ -20,10 +20,10 @@ use hastmon_host::os::clock;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::printable;
 use hastmon_host::store::file_name::file_name;
-use hastmon_parts::container::images::{Answer, Goal, Notice, Report, Request};
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::{Finding, Source};
 use hastmon_replica::message::Message;
+use hastmon_services::images::{Answer, Goal, Notice, Report, Request};
 use tokio::sync::watch;
 
 use super::Shell;

@@ -16,8 +16,8 @@ use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
-use hastmon_parts::unit::needs_upkeep;
-use hastmon_parts::unit::timers::{LastRuns, merge, update_stamps, watch_stamps};
+use hastmon_part::service_manager::has_systemd;
+use hastmon_services::unit::timers::{LastRuns, merge, update_stamps, watch_stamps};
 use hastmon_sys::files::{Replace, replace_file};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -62,7 +62,7 @@ impl Timers {
         for (name, unit) in daemon.guarded_units(clock::now()).units {
             let Some(resource) = daemon.resource(&name) else { continue };
             peers.insert(name.clone(), Peer::all(daemon.config(), [resource.settings()]));
-            if resource.settings().role_on_start != Role::Witness && needs_upkeep() {
+            if resource.settings().role_on_start != Role::Witness && has_systemd() {
                 units.push((name, unit));
             }
         }

@@ -10,7 +10,8 @@ use hastmon_core::node::Daemon;
 use hastmon_host::cli::DEFAULT_PIDFILE;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
-use hastmon_parts::unit::{self, Claims, Upkeep};
+use hastmon_part::service_manager::has_systemd;
+use hastmon_services::unit::{self, Claims, Upkeep};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::{LoopEvent, part_checks};
@@ -47,7 +48,7 @@ pub(super) async fn keep_up(
     reloaded: Rc<Notify>,
     pidfile: String,
 ) {
-    if !unit::needs_upkeep() {
+    if !has_systemd() {
         return;
     }
     let (mut units, mut changed_at, mut logged) = (Vec::new(), clock::now(), Vec::new());

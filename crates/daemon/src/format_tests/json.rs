@@ -18,7 +18,7 @@ use hastmon_host::cluster::images::{self, ImageCall, ImageReply};
 use hastmon_host::history;
 use hastmon_host::route::reach::Attempt;
 use hastmon_left_behind as left_behind;
-use hastmon_parts::unit::timers::LastRuns;
+use hastmon_services::unit::timers::LastRuns;
 use hastmon_testing::golden::{assert_kept, assert_rewritten, with_dropped};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{sysexits, thread, title};
-use hastmon_parts::container::images::{self, Event, Goal, Report};
+use hastmon_services::images::{self, Event, Goal, Report};
 use rustix::process::{Signal, getpid, kill_process_group};
 
 /// The title of this process, which selects it.

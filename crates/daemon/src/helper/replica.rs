@@ -27,11 +27,11 @@ use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
 use hastmon_host::plugin_of;
 use hastmon_host::route::local::possible_arrivals;
-use hastmon_parts::channel::Channel;
-use hastmon_parts::detached::DetachMark;
-use hastmon_parts::disk::DiskWatch;
-use hastmon_parts::replica::ReplicaSetup;
-use hastmon_parts::replicated_script::ScriptReplica;
+use hastmon_part::detached::DetachMark;
+use hastmon_part::replicated_script::ScriptReplica;
+use hastmon_part::store::channel::Channel;
+use hastmon_part::store::disk::DiskWatch;
+use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_replica::{CopyState, Evidence, Goal, Refusal, Replica, Report};
 use hastmon_sys::systemctl;
 use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
@@ -98,7 +98,7 @@ impl Clients {
         let mut all = self.addresses;
         all.extend(self.routes.iter().flat_map(|(route, own_id)| possible_arrivals(route, own_id.as_deref())));
         if self.has_stack {
-            all.extend(hastmon_parts::listening::container_gateways(state_dir));
+            all.extend(hastmon_part::server::listening::container_gateways(state_dir));
         }
         all
     }
@@ -295,7 +295,7 @@ fn tree_of(part: &Part) -> Option<Tree> {
     let Part::Replicated { path, options, .. } = part else { return None };
     Some(Tree {
         name: path.clone(),
-        path: hastmon_parts::volume::resolve(path),
+        path: hastmon_part::store::volume::resolve(path),
         options: DirectoryOptions::of(options),
     })
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hastmon_host::net::stream::tunnel::End;
 use hastmon_host::net::stream::{StreamKey, relay};
 use hastmon_host::os::thread;
-use hastmon_parts::channel::{Channel, ConnectError, Exit, Services, Stream, Transport};
+use hastmon_part::store::channel::{Channel, ConnectError, Exit, Services, Stream, Transport};
 use serde::{Deserialize, Serialize};
 
 use super::tunnel;

@@ -13,8 +13,8 @@ use hastmon_core::time::Instant;
 use hastmon_core::worker::Input;
 use hastmon_host::helper::parts;
 use hastmon_host::os::clock;
-use hastmon_parts::sequence::Named;
-use hastmon_parts::watch::{IsUnchanged, Watch};
+use hastmon_part::sequence::Named;
+use hastmon_part::watch::{IsUnchanged, Watch};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
@@ -124,7 +124,7 @@ impl PartMonitor {
 #[cfg(target_os = "linux")]
 fn of_script(resource: &Resource, runs: bool) -> Watch {
     let path = resource.pidfile.as_ref().filter(|_| runs);
-    path.map_or_else(Watch::default, |path| hastmon_parts::pidfile::watch(Path::new(path)))
+    path.map_or_else(Watch::default, |path| hastmon_part::process::pidfile::watch(Path::new(path)))
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -8,9 +8,9 @@ use hastmon_core::worker::{CutOff, Worker};
 use hastmon_host::helper::parts::launcher;
 use hastmon_host::helper::parts::scripts::{self, KILL_TIME};
 use hastmon_host::os::thread;
-use hastmon_parts::detached::DetachMark;
-use hastmon_parts::process::{Owner, Server};
-use hastmon_parts::script_group::ScriptGroup;
+use hastmon_part::detached::DetachMark;
+use hastmon_part::process::{Owner, Server};
+use hastmon_part::script_group::ScriptGroup;
 
 /// The processes of one resource's scripts and agents.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_parts::job::Job;
+use hastmon_part::job::Job;
 use hastmon_replica::human_bytes;
 use hastmon_sys::program::now;
 

@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_parts::bound::Disk;
-use hastmon_sys::files;
-use hastmon_sys::proc;
+use hastmon_part::store::kept::bound::Disk;
+use hastmon_sys::{files, proc};
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Statx, StatxFlags, StatxTimestamp};
 use rustix::io::Errno;
 

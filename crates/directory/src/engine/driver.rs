@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use hastmon_parts::job::Job;
+use hastmon_part::job::Job;
 use hastmon_replica::{Evidence, FilesEvidence, FilesReport, Goal, Report};
 use hastmon_sys::program::{now, sleep};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

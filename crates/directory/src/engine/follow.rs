@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use hastmon_parts::job::Job;
+use hastmon_part::job::Job;
 use hastmon_replica::Approval;
 use hastmon_sys::program::now;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use hastmon_parts::replica::ReplicaSetup;
+use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report, WarningKind};
 use hastmon_sys::program::now;
 use rustix::event::{EventfdFlags, eventfd};
@@ -93,7 +93,7 @@ impl Replica for Handle {
         if *goal == Goal::Stop && self.evidence.is_removed {
             // A detached service keeps running, so no `stop` removes the mark which says that it runs here. The mark is
             // removed now, or it would make this node the writer if the line is added again.
-            let _ = hastmon_parts::Part::stop(&self.shared.mark, Duration::ZERO);
+            let _ = hastmon_part::Part::stop(&self.shared.mark, Duration::ZERO);
         }
         let order = Order { goal: goal.clone(), evidence: self.evidence.clone(), is_serving: self.shared.is_serving() };
         let is_alike = |other: &Option<Order>| {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_parts::backoff::Backoff;
-use hastmon_parts::job::Job;
+use hastmon_part::backoff::Backoff;
+use hastmon_part::job::Job;
 use hastmon_replica::{Act, Approval, CopyId, Evidence, Rebuild, Refusal, Upstream};
 use hastmon_sys::program::now;
 

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
-use hastmon_parts::exclude::NOT_ON_DISK;
+use hastmon_part::store::exclude::NOT_ON_DISK;
 use hastmon_sys::mounts;
 use rustix::fs::readlinkat;
 

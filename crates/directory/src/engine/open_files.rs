@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_parts::job::Job;
+use hastmon_part::job::Job;
 use hastmon_sys::program::now;
 
 use super::index::{Entry, Kind};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use hastmon_parts::packages;
+use hastmon_sys::packages;
 
 use super::index::Version;
 use super::key::Key;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_parts::exclude::Excludes;
-use hastmon_parts::packages;
+use hastmon_part::store::exclude::Excludes;
+use hastmon_sys::packages;
 use hastmon_sys::place::Place;
 use hastmon_sys::program::now;
 use rustix::io::Errno;

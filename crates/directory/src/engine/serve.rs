@@ -1,12 +1,11 @@
 //! Answers the requests of the other data nodes, in one thread for each stream.
 
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
-use std::thread;
+use std::{io, thread};
 
-use hastmon_parts::channel::Stream;
+use hastmon_part::store::channel::Stream;
 
 use super::index::Entry;
 use super::key::Key;

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use hastmon_parts::marker::Marker;
-use hastmon_parts::replica::ReplicaSetup;
+use hastmon_part::marker::Marker;
+use hastmon_part::store::replica::ReplicaSetup;
 
 use super::held::HeldHashes;
 use super::hints::Hints;
@@ -60,6 +60,6 @@ impl Shared {
 
     /// Whether the service may write here.
     pub(super) fn is_serving(&self) -> bool {
-        hastmon_parts::Part::status(&self.mark).is_up()
+        hastmon_part::Part::status(&self.mark).is_up()
     }
 }

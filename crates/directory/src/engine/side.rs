@@ -16,8 +16,8 @@ use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_parts::bound::{self, Disk, Facts, Limit, Rank};
-use hastmon_parts::exclude::PRIVATE_NAME;
+use hastmon_part::store::exclude::PRIVATE_NAME;
+use hastmon_part::store::kept::bound::{self, Disk, Facts, Limit, Rank};
 use hastmon_replica::Kept;
 use hastmon_sys::mounts;
 use hastmon_sys::program::now;

@@ -8,7 +8,7 @@
 
 use std::os::unix::ffi::OsStrExt as _;
 
-use hastmon_parts::names::resource_file_name;
+use hastmon_part::names::resource_file_name;
 
 use super::decide::Record;
 use super::key::{JOURNALS, Key, SHARED_MEMORY};

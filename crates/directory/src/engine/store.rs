@@ -235,7 +235,7 @@ impl Store {
     /// Creates the top directory of a tree.
     pub(super) fn create_root(&mut self, key: &Key) -> io::Result<()> {
         let root = self.roots.of(key)?;
-        hastmon_parts::volume::create_if_missing(&root.tree.name);
+        hastmon_part::store::volume::create_if_missing(&root.tree.name);
         create_directories(&root.top, Mode::from_raw_mode(0o755))?;
         self.record.identities.insert(key.clone(), root.identify()?);
         self.new_roots.push(key.clone());

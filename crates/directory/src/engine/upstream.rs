@@ -6,7 +6,7 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use hastmon_parts::exclude::Excludes;
+use hastmon_part::store::exclude::Excludes;
 
 use super::index::Index;
 use super::key::Key;

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-use hastmon_parts::bound::{self, Disk};
+use hastmon_part::store::kept::bound::{self, Disk};
 use rustix::fs::{Advice, fadvise, fstatvfs, syncfs};
 
 use super::content::{self, WRITEBACK_TIME};

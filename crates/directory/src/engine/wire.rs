@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use hastmon_parts::channel::Channel;
+use hastmon_part::store::channel::Channel;
 use rustix::fs::{FileType, readlinkat};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

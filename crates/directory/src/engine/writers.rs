@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use hastmon_parts::job::Job;
+use hastmon_part::job::Job;
 use hastmon_sys::proc;
 use rustix::fs::OFlags;
 use rustix::process::getpid;

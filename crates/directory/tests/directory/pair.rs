@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hastmon_config::directory::DirectoryOptions;
 use hastmon_directory::{self as directory, Tree};
-use hastmon_parts::channel::Channel;
-use hastmon_parts::disk::DiskWatch;
-use hastmon_parts::replica::ReplicaSetup;
+use hastmon_part::store::channel::Channel;
+use hastmon_part::store::disk::DiskWatch;
+use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_replica::{CopyState, Coverage, Discard, Evidence, Goal, Member, Rebuild, Replica, Report, Upstream};
 use rustix::event::{Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};

@@ -7,12 +7,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use tempfile::TempDir;
-
 use hastmon_harness::command::{Output, run};
 use hastmon_harness::plan::Plan;
 use hastmon_harness::programs::{hastmon, hastmonctl};
 use hastmon_harness::time::wait_for;
+use tempfile::TempDir;
 
 const CONFIG: i32 = 78;
 const EXAMPLE: &str = include_str!("../../../../examples/hastmon.conf");
@@ -261,7 +260,8 @@ fn no_message_about_a_file_system_shows_its_password() {
     // The process that starts the parts prints what the daemon logs.
     let parts = format!(r#"[{{"Filesystem":{{"device":"{dir}/gone,password=hunter2","directory":"{dir}"}}}}]"#);
     let mut start = Command::new(hastmon());
-    let output = run(start.arg0("hastmon parts").env(hastmon_parts::PARTS_VARIABLE, parts).args(["start", "masked"]));
+    let output =
+        run(start.arg0("hastmon parts").env(hastmon_sys::program::PARTS_VARIABLE, parts).args(["start", "masked"]));
     assert!(output.code == 1 && output.stdout.contains("gone,password=********"), "{output:?}");
     assert!(!format!("{output:?}").contains("hunter"), "{output:?}");
 }

@@ -1,6 +1,6 @@
 //! The call by which a command prepares the container images of a resource on one node.
 
-use hastmon_parts::container::images::{Answer, RequestKind};
+use hastmon_services::images::{Answer, RequestKind};
 use serde::{Deserialize, Serialize};
 
 /// The name of the call. The field `resource0` names the resource.

@@ -21,16 +21,16 @@ use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_core::worker::CutOff;
 use hastmon_left_behind as left_behind;
-use hastmon_parts::detached::DetachMark;
-use hastmon_parts::ending::{self, Ending, end};
-use hastmon_parts::filesystem::Filesystem;
-use hastmon_parts::footprint::Footprint;
-use hastmon_parts::journal::Journal;
-use hastmon_parts::ocf::Pace;
-use hastmon_parts::process::{self, Owner};
-use hastmon_parts::script_group::ScriptGroup;
-use hastmon_parts::sequence::{self, Named};
-use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState};
+use hastmon_part::detached::DetachMark;
+use hastmon_part::filesystem::Filesystem;
+use hastmon_part::footprint::Footprint;
+use hastmon_part::ocf::Pace;
+use hastmon_part::process::{self, Owner};
+use hastmon_part::script_group::ScriptGroup;
+use hastmon_part::sequence::ending::{self, Ending, end};
+use hastmon_part::sequence::journal::Journal;
+use hastmon_part::sequence::{self, Named};
+use hastmon_part::{PARTS_VARIABLE, Part as _, PartState};
 use sha2::{Digest as _, Sha256};
 
 pub use self::options::has_many_addresses;
@@ -206,11 +206,11 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     let resource = args.first().cloned().unwrap_or_default();
     let (mut programs, mut agents) = (0, 0);
     let mut mount_points = Vec::new();
-    let mut part = |part: &Part, group| -> Result<Box<dyn hastmon_parts::Part>, String> {
+    let mut part = |part: &Part, group| -> Result<Box<dyn hastmon_part::Part>, String> {
         Ok(match part.clone() {
             Part::Optional(_) => return Err("a part has the word optional twice".into()),
             Part::Address { address, prefix, interface, label } => {
-                Box::new(hastmon_parts::address::Address::new(address, prefix, interface).with_label(label))
+                Box::new(hastmon_part::address::Address::new(address, prefix, interface).with_label(label))
             }
             Part::Filesystem { device, directory, kind, options } => {
                 let directory = PathBuf::from(directory);
@@ -220,14 +220,14 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let filesystem = Filesystem::new(device, directory, kind, options);
                 Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
-            Part::Unit(name) => hastmon_parts::unit::new(name, resource.clone(), parts),
-            Part::Compose(line) => hastmon_parts::container::compose::new(&line, &resource, parts, time_limit())?,
+            Part::Unit(name) => hastmon_services::unit::new(name, resource.clone(), parts),
+            Part::Compose(line) => hastmon_services::compose::new(&line, &resource, parts, time_limit())?,
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;
                 let pace =
                     interval.map(|time| Pace::new(time, &resource, node, &journal_key(agents, &part.to_string())));
                 Box::new(
-                    hastmon_parts::ocf::Ocf::new(agent, parameters, &resource, agents)?
+                    hastmon_part::ocf::Ocf::new(agent, parameters, &resource, agents)?
                         .with_pace(pace)
                         .in_group(group)
                         .with_planned_stop(options.is_planned),
@@ -242,7 +242,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 plugin_of(part).ok_or("the part does not replicate")?.hooks(&resource, node, launcher)?
             }
             Part::Exec(path) | Part::ReplicatedExec(path) => {
-                let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started).in_group(group);
+                let script = hastmon_part::exec::Script::new(path, args.to_vec(), why_not_started).in_group(group);
                 let script = if part.is_replicated() { script.replicating() } else { script };
                 Box::new(script.with_kill_support(options.defaults.kill.is_none()))
             }
@@ -263,7 +263,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
 }
 
 fn marker(resource: &str, node: &str) -> Named {
-    let part = Box::new(hastmon_parts::marker::Marker::new(resource, node));
+    let part = Box::new(hastmon_part::marker::Marker::new(resource, node));
     Named { name: resource.to_owned(), part, journal: Journal::default(), is_optional: false }
 }
 
@@ -291,7 +291,7 @@ pub fn faults(parts: &[Part], named: &[Named]) -> Vec<PartFault> {
 fn faults_by(
     parts: &[Part],
     named: &[Named],
-    check: fn(&dyn hastmon_parts::Part) -> Result<(), String>,
+    check: fn(&dyn hastmon_part::Part) -> Result<(), String>,
 ) -> Vec<PartFault> {
     let (mut found, mut may_come) = (Vec::new(), false);
     for (at, (part, named)) in parts.iter().zip(named).enumerate() {
@@ -322,7 +322,7 @@ fn faults_by(
 /// The fault of a part on a node where the earlier parts are not running, and whether they may fix it.
 fn fault_without_earlier_parts(
     part: &Part,
-    as_it_is: &dyn hastmon_parts::Part,
+    as_it_is: &dyn hastmon_part::Part,
     before: &[Part],
     why: String,
 ) -> (String, bool) {
@@ -415,7 +415,7 @@ fn act(
     } else if event == AFTER_TEST_RUN {
         parts.iter().filter_map(|named| named.tell(named.part.clean_up_test_run()).err()).collect()
     } else {
-        let charge = |part: &dyn hastmon_parts::Part| match role {
+        let charge = |part: &dyn hastmon_part::Part| match role {
             None => Ok(()),
             // In the role init hastmon does nothing by itself, so administrators may control the part.
             Some(role) if role == Role::Init.as_str() => part.release(),
@@ -446,7 +446,7 @@ mod tests {
     /// A part that fails wherever a role change would alter the host.
     struct Untouchable;
 
-    impl hastmon_parts::Part for Untouchable {
+    impl hastmon_part::Part for Untouchable {
         fn check(&self) -> Result<(), String> {
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! The transport of [`hastmon_parts::channel`]. Two daemons authenticate a connection and agree on a key for it
+//! The transport of [`hastmon_part::store::channel`]. Two daemons authenticate a connection and agree on a key for it
 //! ([`admission`]). Their replica helpers then take it over and carry the bytes ([`relay`]), so a helper never has the
 //! secret, and a daemon never has the data. A connection between two database servers gets a process of its own
 //! ([`tunnel`]).

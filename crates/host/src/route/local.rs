@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hastmon_core::config::Route;
-use hastmon_parts::address::connections::interface_addresses;
+use hastmon_part::address::connections::interface_addresses;
 
 use crate::net::source_to;
 

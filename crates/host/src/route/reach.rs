@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{ProbeTarget, Provider, Resource};
 use hastmon_core::route::{Entrance, Reach};
-use hastmon_parts::address::connections::is_accepted_here;
+use hastmon_part::address::connections::is_accepted_here;
 use serde::{Deserialize, Serialize};
 
 use super::local::{self, addresses_in};
@@ -35,7 +35,7 @@ pub struct Attempt {
 /// The TCP ports of the service: those of the line, or else that of the database. Empty if none is known.
 pub fn service_ports(resource: &Resource, entrance: &Entrance) -> Vec<u16> {
     let is_database =
-        resource.exec.replicated_part().and_then(hastmon_parts::store_plugin).is_some_and(|it| !it.advice().is_storage);
+        resource.exec.replicated_part().and_then(crate::plugin_of).is_some_and(|it| !it.advice().is_storage);
     match entrance.route.service_ports() {
         Some(ports) if !ports.is_empty() => ports,
         _ => entrance.copy_port.filter(|_| is_database).into_iter().collect(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hastmon_core::config::{Address, Config, FenceAgent, Host, Resource, masked_output};
 use hastmon_core::hooks::Exit;
 use hastmon_core::types::Role;
-use hastmon_parts::address;
+use hastmon_part::address;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use hastmon_parts::container::machine::{Machine, Settings};
+use hastmon_services::machine::{Machine, Settings};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 

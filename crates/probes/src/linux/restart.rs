@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::time::Duration;
 
-use hastmon_parts::container::machine::Machine;
+use hastmon_services::machine::Machine;
 use rustix::process::{FlockType, fcntl_getlk};
 use rustix::time::{ClockId, clock_gettime};
 

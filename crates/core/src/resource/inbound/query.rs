@@ -36,10 +36,10 @@ impl Inbound {
     /// text stays the same.
     pub(crate) fn why_no_vote(&self, now: Instant, without_time: bool) -> Option<Reason<NoVote>> {
         if self.storage_error().is_some() && !self.votes_from_memory(now) {
-            return Some(Refusal::NotRecorded.into());
+            return Some(Reason::refused(Refusal::NotRecorded));
         }
         if self.is_leaving {
-            return Some(Refusal::ShuttingDown.into());
+            return Some(Reason::refused(Refusal::ShuttingDown));
         }
         if let Some(old) = &self.predecessor {
             return Some(
@@ -67,7 +67,7 @@ impl Inbound {
         // A renewing holder has the vote anyway, and for longer than that wait lasts.
         let is_renewed = !self.pause.is_paused() && voter.bound(now).is_some_and(|bound| bound.is_renewed);
         let why = voter.why_waiting(now).filter(|_| !is_renewed).or(pinned)?;
-        Some(if without_time { why.without_time() } else { why }.into())
+        Some(Reason::refused(if without_time { why.without_time() } else { why }))
     }
 
     /// The vote, if it is still pinned for a timed pause that is over. Either its holder has not learned of the end, or

@@ -13,7 +13,7 @@ use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::{footprint, named};
 use hastmon_host::plugin_of;
 use hastmon_left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
-use hastmon_parts::adoption::Adoption;
+use hastmon_part::adoption::Adoption;
 use hastmon_sys::host::host_name;
 use hastmon_sys::systemctl;
 
@@ -207,7 +207,7 @@ fn examine_part(resource: &Resource, part: &Part, is_managed: bool, facts: &mut 
         Part::Optional(part) => examine_part(resource, part, is_managed, facts)?,
         _ if is_managed && !matches!(part, Part::Unit(_)) => {}
         Part::Address { address, prefix, interface, .. } => {
-            let taken = hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken();
+            let taken = hastmon_part::address::Address::new(*address, *prefix, interface.clone()).why_taken();
             let taken = taken.map(|why| format!("{why}: choose an unused address"));
             if is_added { facts.errors.extend(taken) } else { facts.taken.extend(taken) }
         }

@@ -139,7 +139,7 @@ pub(super) struct Daemon {
     pub(super) unseen_primaries: Vec<(String, String)>,
 }
 
-/// The data directory of a replicated part. The other fields are those of [`hastmon_parts::plugin::Contents`].
+/// The data directory of a replicated part. The other fields are those of [`hastmon_part::store::plugin::Contents`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Database {
     pub(super) resource: String,

@@ -18,7 +18,7 @@ use hastmon_host::config_file::{ConfigSource, LoadError, secret_file, text_file}
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_host::plugin_of;
-use hastmon_parts::adoption;
+use hastmon_part::adoption;
 use hastmon_sys::files::{Replace, replace_file};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;

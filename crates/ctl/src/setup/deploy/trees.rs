@@ -37,7 +37,7 @@ pub(super) fn survey(resource: &str, directory: &str) -> Tree {
         bytes: 0,
         digest: Some(0),
     };
-    let root = hastmon_parts::volume::resolve(directory);
+    let root = hastmon_part::store::volume::resolve(directory);
     if let Some(file) = fs::metadata(&root).ok().filter(fs::Metadata::is_file) {
         let digest = if file.len() <= MAX_HASHED_BYTES { hash(&root, &root).ok() } else { None };
         return Tree { files: 1, bytes: file.len(), digest, ..tree };

@@ -20,7 +20,7 @@ use hastmon_host::net::source_to;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::plugin_of;
 use hastmon_host::script::file::why_it_cannot_start;
-use hastmon_parts::not_listening;
+use hastmon_part::server::audit::not_listening;
 use hastmon_probes::Outcome;
 
 use crate::daemon::probes::try_all;

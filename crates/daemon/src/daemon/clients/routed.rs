@@ -18,7 +18,7 @@ use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{realtime, thread};
 use hastmon_host::route::{local, reach};
-use hastmon_parts::address::connections;
+use hastmon_part::address::connections;
 use tokio::sync::mpsc;
 
 use crate::daemon::LoopEvent;

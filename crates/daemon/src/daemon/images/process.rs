@@ -8,7 +8,7 @@ use hastmon_host::os::process;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::group_of;
-use hastmon_parts::container::images::{Goal, Report};
+use hastmon_services::images::{Goal, Report};
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hastmon_core::time::Instant;
 use hastmon_host::os::clock;
-use hastmon_parts::disk::DiskWatch;
+use hastmon_part::store::disk::DiskWatch;
 use hastmon_replica::{CopyState, DiskFault, Goal, Report};
 use hastmon_sys::sync::lock;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hastmon_core::config::{AddressChange, Part};
-use hastmon_parts::sequence::{self, Named};
+use hastmon_part::sequence::{self, Named};
 
 /// The environment variable with the [`AddressChange`].
 const VARIABLE: &str = "HASTMON_ADDRESS_CHANGE";

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use hastmon_core::config::Part;
 use hastmon_core::config::part_output::fault_line;
-use hastmon_parts::adoption::{self, Adoption};
-use hastmon_parts::detached::DetachMark;
+use hastmon_part::adoption::{self, Adoption};
+use hastmon_part::detached::DetachMark;
 
 use super::{faults, faults_by, named};
 
@@ -41,7 +41,7 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         return if failed.is_empty() { Ok(ExitCode::SUCCESS) } else { Err(failed.join("\n")) };
     }
     // A node must still take over with such a line if it is in effect already.
-    let lockout = |part: &Part| Some(fault_line(part, &hastmon_parts::lockout::fault(part)?));
+    let lockout = |part: &Part| Some(fault_line(part, &hastmon_part::store::lockout::fault(part)?));
     if let Some(why) = parts.iter().filter(|_| mode.is_some()).find_map(lockout) {
         return Err(why);
     }
@@ -57,7 +57,9 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         let lines: Vec<String> = found.iter().map(|fault| fault_line(&fault.part, &fault.why)).collect();
         return Err(lines.join("\n"));
     }
-    if mode.is_none() && named.iter().filter_map(|named| named.part.containers()).any(|part| part.has_any()) {
+    if mode.is_none()
+        && named.iter().filter_map(|named| hastmon_services::containers_of(&*named.part)).any(|part| part.has_any())
+    {
         println!("{CONTAINERS}");
     }
     if matches!(mode, Some(ADOPTABLE | ADOPT)) {

@@ -1,9 +1,9 @@
 //! Builds the `address` and `process` parts from their lines.
 
 use hastmon_core::config::{MAX_PARTS, Part, ProcessLine};
-use hastmon_parts::address::{Address, ManyAddresses};
-use hastmon_parts::process::{Context, Launcher, Owner, Process};
-use hastmon_parts::sequence::Named;
+use hastmon_part::address::{Address, ManyAddresses};
+use hastmon_part::process::{Context, Launcher, Owner, Process};
+use hastmon_part::sequence::Named;
 
 pub(super) fn process(words: &[String], owner: Owner<'_>, launcher: Launcher) -> Process {
     let line = ProcessLine::of(words);

@@ -5,7 +5,7 @@
 
 use hastmon_core::config::Part;
 use hastmon_core::hooks::Hook;
-use hastmon_parts::sequence::Named;
+use hastmon_part::sequence::Named;
 
 /// Arranges the parts for an event. A stop takes them in reverse order.
 pub(super) fn arrange(event: &str, parts: &[Part], mut named: Vec<Named>) -> Vec<Named> {

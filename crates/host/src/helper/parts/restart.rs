@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hastmon_core::worker::PartRestart;
-use hastmon_parts::sequence::{self, Named};
+use hastmon_part::sequence::{self, Named};
 
 /// The environment variable with the [`PartRestart`].
 const VARIABLE: &str = "HASTMON_PART_RESTART";

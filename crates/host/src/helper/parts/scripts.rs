@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::config::{Part, hex};
-use hastmon_parts::script_group::ScriptGroup;
+use hastmon_part::script_group::ScriptGroup;
 use hastmon_sys::poll;
 use hastmon_sys::program::now;
 use rustix::process::Signal;

@@ -4,8 +4,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use hastmon_core::config::StopDefaults;
-use hastmon_parts::ending::{Ending, end};
-use hastmon_parts::sequence::{self, Named};
+use hastmon_part::sequence::ending::{Ending, end};
+use hastmon_part::sequence::{self, Named};
 use rustix::process::{Signal, kill_current_process_group};
 use serde::{Deserialize, Serialize};
 

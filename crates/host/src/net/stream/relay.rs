@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
-use hastmon_parts::channel::{Ending, Services, Stream};
+use hastmon_part::store::channel::{Ending, Services, Stream};
 use rustix::event::{PollFd, PollFlags, poll};
 use snow::{Builder, HandshakeState, TransportState};
 

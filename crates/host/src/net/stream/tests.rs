@@ -9,7 +9,7 @@ use std::thread;
 use hastmon_core::config::{Address, Key};
 use hastmon_core::wire::frame::{NETWORK_LIMIT, Version};
 use hastmon_core::wire::remote_status::Inquiry;
-use hastmon_parts::channel::{Channel, ConnectError, Services, Stream, Transport};
+use hastmon_part::store::channel::{Channel, ConnectError, Services, Stream, Transport};
 use tokio::sync::mpsc;
 
 use super::admission::{DataPeer, Offers};
