@@ -306,7 +306,10 @@ impl Claim {
 
     /// Undoes [`postpone_new_terms`](Self::postpone_new_terms), unless the lease has ended.
     pub fn resume_new_terms(&mut self, now: Instant) {
-        let higher = self.epoch_for_new_terms().filter(|_| self.holds(now));
+        if !self.holds(now) {
+            return;
+        }
+        let higher = self.epoch_for_new_terms();
         if let ClaimPhase::Holding { next_epoch, .. } = &mut self.phase {
             *next_epoch = next_epoch.or(higher);
         }
@@ -335,7 +338,10 @@ impl Claim {
     /// write is useless until it is granted again. `None` if there is no campaign, or a higher epoch is known.
     pub fn repeat_request(&mut self, now: Instant) -> Option<VoteRequest> {
         let ClaimPhase::Campaigning { epoch, .. } = self.phase else { return None };
-        let terms = self.rounds.front().filter(|_| epoch == self.highest_epoch)?.terms;
+        if epoch != self.highest_epoch {
+            return None;
+        }
+        let terms = self.rounds.front()?.terms;
         if self.rounds.len() == MAX_ROUNDS {
             // The first round stays, because its replies are awaited.
             self.rounds.remove(1);
@@ -482,10 +488,11 @@ impl Claim {
         let granted = self.peer.assumed().into_iter().map(String::from).collect();
         let pinned_for = if let Some(Pin::Timed(span)) = self.wanted_pin { Some(span) } else { None };
         let is_only_copy = self.wanted_pin == Some(Pin::OnlyCopy);
-        let pinned_until = self.wanted_pin.map(|_| match pinned_for {
-            Some(span) if !is_disabled(Rule::PauseEnds) => now + span + self.support_time(terms),
-            _ => FOREVER,
-        });
+        let pinned_until = match self.wanted_pin {
+            Some(Pin::Timed(span)) if !is_disabled(Rule::PauseEnds) => Some(now + span + self.support_time(terms)),
+            Some(_) => Some(FOREVER),
+            None => None,
+        };
         if pinned_until < self.pinned_until || self.pinned_until.is_none() {
             // This request may ask for a shorter pin, so late replies to earlier requests must no longer count as pins.
             self.first_pin_round = round;

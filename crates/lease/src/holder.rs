@@ -107,7 +107,9 @@ impl LeaseHolder {
 
     /// Ends the claim of a role machine. A lease that it has not released becomes the earlier lease.
     pub fn end_role(&mut self) {
-        self.earlier_budget = self.permit_end().map(|_| self.budget()).or(self.earlier_budget);
+        if self.permit_end().is_some() {
+            self.earlier_budget = Some(self.budget());
+        }
         self.earlier = self.end().map_or(EarlierLease::None, EarlierLease::Unreleased);
         if self.usage == ClaimUsage::Primary {
             self.usage = ClaimUsage::Unused;
@@ -140,7 +142,7 @@ impl LeaseHolder {
 
     /// Until when the current worker may let the resource run. `None` if it may not run.
     pub fn permit_end(&self) -> Option<Instant> {
-        let earlier = self.may_continue_until().filter(|_| !is_disabled(Rule::KeepUntil));
+        let earlier = if is_disabled(Rule::KeepUntil) { None } else { self.may_continue_until() };
         self.primary_claim().and_then(Claim::until).or(earlier)
     }
 
@@ -151,7 +153,10 @@ impl LeaseHolder {
 
     /// How long stopping may take after [`permit_end`](Self::permit_end).
     pub fn budget(&self) -> StopBudget {
-        self.earlier_budget.filter(|_| self.permit_epoch().is_none()).unwrap_or(self.claim.terms().budget)
+        match self.earlier_budget {
+            Some(earlier) if self.permit_epoch().is_none() => earlier,
+            _ => self.claim.terms().budget,
+        }
     }
 
     /// Lets a running resource continue under the earlier lease no longer than until `end`.

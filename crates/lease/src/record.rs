@@ -132,12 +132,12 @@ impl VoteRecord {
             Some(rest) if pinned => (true, rest),
             _ => (false, fields),
         };
-        let (pinned_for, fields) = match fields.strip_prefix(PINNED_FOR_PREFIX).filter(|_| !pinned) {
-            None => (None, fields),
-            Some(fields) => {
-                let (ms, fields) = fields.split_once('\n')?;
-                (Some(Duration::from_millis(ms.parse().ok()?)), fields)
+        let (pinned_for, fields) = match fields.strip_prefix(PINNED_FOR_PREFIX) {
+            Some(rest) if !pinned => {
+                let (ms, rest) = rest.split_once('\n')?;
+                (Some(Duration::from_millis(ms.parse().ok()?)), rest)
             }
+            _ => (None, fields),
         };
         let (has_casting_vote, fields) =
             fields.strip_prefix(CASTING_VOTE_LINE).map_or((false, fields), |fields| (true, fields));

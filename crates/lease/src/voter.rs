@@ -150,8 +150,10 @@ impl Vote {
 
     /// When the vote expires, including its pin, unless it is renewed.
     fn expiry(&self) -> Instant {
-        let pin = self.pin.as_ref().filter(|_| !is_disabled(Rule::KeptBinds));
-        pin.map_or(self.until, |pin| pin.until.max(self.until))
+        match &self.pin {
+            Some(pin) if !is_disabled(Rule::KeptBinds) => pin.until.max(self.until),
+            _ => self.until,
+        }
     }
 
     fn is_bound(&self, now: Instant) -> bool {
@@ -228,8 +230,8 @@ impl Voter {
             doubt: None,
             paused: None,
         };
-        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for, is_only_copy, .. }) =
-            found.filter(|_| !is_disabled(Rule::RecordBinds))
+        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for, is_only_copy, .. }) = found
+            && !is_disabled(Rule::RecordBinds)
         {
             (voter.highest_epoch, voter.recorded) = (epoch, voters.digest());
             let until = now + with_drift(hold);
@@ -294,12 +296,8 @@ impl Voter {
 
     /// When the voter's wait for unknown earlier promises, or for the voter set to settle, ends.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.waits_until
-            .filter(|_| self.paused.is_none())
-            .into_iter()
-            .chain(self.unsettled_until)
-            .min()
-            .filter(|until| *until < FOREVER)
+        let waits_until = if self.paused.is_some() { None } else { self.waits_until };
+        waits_until.into_iter().chain(self.unsettled_until).min().filter(|until| *until < FOREVER)
     }
 
     /// Clears the state that has expired.
@@ -316,7 +314,7 @@ impl Voter {
 
     /// The configured voter set, if the step to it is not yet known to be safe.
     pub fn unproven(&self) -> Option<&Voters> {
-        self.pending.as_ref().filter(|_| self.is_unproven)
+        if self.is_unproven { self.pending.as_ref() } else { None }
     }
 
     /// Accepts the configured voter set as the next one, as after a reload. It becomes active when the vote is free, or
@@ -492,7 +490,10 @@ impl Voter {
 
     /// The voter set that a candidate may use to get this vote, now or once it is free.
     pub fn accepted(&self) -> &Voters {
-        self.pending.as_ref().filter(|_| !self.is_unproven).unwrap_or(&self.voters)
+        match &self.pending {
+            Some(pending) if !self.is_unproven => pending,
+            _ => &self.voters,
+        }
     }
 
     /// Handles a request for a vote or a renewal.

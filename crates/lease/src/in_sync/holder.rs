@@ -42,7 +42,7 @@ impl InSyncHolder {
 
     /// The committed version, unless a change is in progress.
     pub fn settled(&self) -> Option<&InSyncSet> {
-        self.committed.as_ref().filter(|_| self.proposed.is_none())
+        if self.proposed.is_some() { None } else { self.committed.as_ref() }
     }
 
     /// The last version that this holder has written.
@@ -69,9 +69,11 @@ impl InSyncHolder {
     /// until the first commit, because versions of earlier holders may be used until then.
     pub fn wait_for(&self) -> Option<Vec<Member>> {
         let proposed = self.proposed.as_ref().map(|(set, _)| set);
-        let committed = match &self.committed {
-            None => proposed.filter(|_| is_disabled(Rule::FirstCommit))?,
-            Some(committed) => proposed.filter(|_| is_disabled(Rule::CommitRemoval)).unwrap_or(committed),
+        let committed = match (&self.committed, proposed) {
+            (None, Some(proposed)) if is_disabled(Rule::FirstCommit) => proposed,
+            (None, _) => return None,
+            (Some(_), Some(proposed)) if is_disabled(Rule::CommitRemoval) => proposed,
+            (Some(committed), _) => committed,
         };
         let sets = proposed.into_iter().chain([committed]).filter(|set| set.is_synchronous);
         let all: BTreeSet<&Member> = sets.flat_map(|set| &set.members).chain(&self.joining).collect();

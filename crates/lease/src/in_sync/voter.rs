@@ -131,8 +131,11 @@ impl InSyncVoter {
 
     /// Marks the set of a resource that has left the configuration. Returns whether that changes it.
     pub fn retire(&mut self) -> bool {
-        let set = self.newest.as_mut().filter(|_| !is_disabled(Rule::Retired));
-        set.is_some_and(|set| !core::mem::replace(&mut set.is_retired, true))
+        if is_disabled(Rule::Retired) {
+            return false;
+        }
+        let Some(set) = &mut self.newest else { return false };
+        !core::mem::replace(&mut set.is_retired, true)
     }
 
     /// Records the acknowledged writes of this node's copy.
