@@ -148,7 +148,9 @@ pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
 }
 
 fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
-    if let Some(why) = host.requirement.as_ref().filter(|_| host.is_requirement_strict) {
+    if let Some(why) = &host.requirement
+        && host.is_requirement_strict
+    {
         return Eligibility::Barred(why.clone().into());
     }
     if let Some(why) = script.not_ready {

@@ -190,7 +190,7 @@ impl RoleMachine {
             out: Vec::new(),
         };
         changed_from.into_iter().for_each(|old| base.run_hook(Hook::Role { old, new: role }, "the role has changed"));
-        let lease = lease.filter(|_| role != Role::Init);
+        let lease = if role == Role::Init { None } else { lease };
         let role_state = match role {
             Role::Init => RoleState::Init,
             Role::Primary => RoleState::Primary(Primary::new(now, &base, replaces.as_ref(), lease.as_ref())),
@@ -312,7 +312,8 @@ impl RoleMachine {
         if self.is_in_step {
             return Some(self.now);
         }
-        let worker = self.base.worker.next_deadline(self.base.heartbeat()).filter(|_| self.exit_reason().is_none());
+        let has_ended = self.exit_reason().is_some();
+        let worker = if has_ended { None } else { self.base.worker.next_deadline(self.base.heartbeat()) };
         self.role_deadline().into_iter().chain(worker).min()
     }
 
@@ -328,7 +329,7 @@ impl RoleMachine {
                     }
                     _ => None,
                 };
-                let exit_at = ending.hooks_deadline.filter(|_| !self.base.worker.is_critical());
+                let exit_at = if self.base.worker.is_critical() { None } else { ending.hooks_deadline };
                 let expiry = self.stop_retry.deadline().and(self.base.worker.permit_expiry());
                 [
                     touch,
@@ -347,10 +348,14 @@ impl RoleMachine {
             (None, RoleState::Secondary(secondary)) => Some(secondary.next_deadline(&self.base)),
             (None, RoleState::LegacyWitness(polls)) => Some(polls.next_heartbeat()),
         };
-        let quorum = self.quorum.as_deref().filter(|_| self.sends_heartbeats());
-        let quorum = quorum.map(|quorum| quorum.next_deadline(&self.base, self.role_state.hears_primary()));
-        let lease =
-            self.base.worker.permit_expiry().filter(|_| self.role() == Role::Primary && self.base.shutdown.is_none());
+        let quorum = match self.quorum.as_deref() {
+            Some(quorum) if self.sends_heartbeats() => {
+                Some(quorum.next_deadline(&self.base, self.role_state.hears_primary()))
+            }
+            _ => None,
+        };
+        let is_active_primary = self.role() == Role::Primary && self.base.shutdown.is_none();
+        let lease = if is_active_primary { self.base.worker.permit_expiry() } else { None };
         [role, quorum, lease, self.handover_deadline()].into_iter().flatten().min()
     }
 
@@ -520,7 +525,8 @@ impl RoleMachine {
     fn check_legacy_contact(&mut self) {
         let RoleState::Primary(primary) = &mut self.role_state else { return };
         let base = &mut self.base;
-        let legacy = primary.legacy().filter(|_| base.worker.has_begun() && base.shutdown.is_none());
+        let is_active = base.worker.has_begun() && base.shutdown.is_none();
+        let legacy = if is_active { primary.legacy() } else { None };
         let until = legacy.and_then(|legacy| legacy.isolated_at(&base.resource)).map(|at| at + base.heartbeat() / 4);
         base.worker.set_permit(until.map(|until| Permit {
             epoch: None,

@@ -47,7 +47,10 @@ impl RoleMachine {
 
     /// Begins a waiting change once the worker is free.
     pub(super) fn check_addresses(&mut self) {
-        let Some(pending) = self.addresses.as_mut().filter(|_| self.base.shutdown.is_none()) else { return };
+        if self.base.shutdown.is_some() {
+            return;
+        }
+        let Some(pending) = &mut self.addresses else { return };
         // During the change the parts are in no order that could be compared.
         if matches!(pending.stage, Stage::Running(_)) && self.base.state == State::Run {
             return;
@@ -68,7 +71,10 @@ impl RoleMachine {
 
     /// Handles the end of the hook that changes the addresses. Returns `false` for any other hook.
     pub(super) fn on_addresses_changed(&mut self, finished: &FinishedHook) -> bool {
-        let Some(pending) = self.addresses.as_mut().filter(|_| finished.hook == Hook::Start) else { return false };
+        if finished.hook != Hook::Start {
+            return false;
+        }
+        let Some(pending) = &mut self.addresses else { return false };
         if pending.stage == Stage::Waiting {
             // This was the restart of a part.
             return false;

@@ -45,10 +45,10 @@ impl RoleMachine {
     /// free whatever was last reported about them.
     pub fn campaign(&mut self, highest: u64, released: bool, released_lease: Option<ReleasedLease>) {
         let role = self.role();
-        let Some(quorum) = self.quorum.as_mut().filter(|_| role != Role::Witness && self.base.shutdown.is_none())
-        else {
+        if role == Role::Witness || self.base.shutdown.is_some() {
             return;
-        };
+        }
+        let Some(quorum) = &mut self.quorum else { return };
         quorum.observe_epoch(highest);
         quorum.record_release(self.now, released_lease);
         if role == Role::Primary {

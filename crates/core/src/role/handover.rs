@@ -76,8 +76,10 @@ impl RoleMachine {
             Some(format!(
                 "{to} sorts text differently. To move there and rebuild the indexes: hastmonctl switchover {name} {to}"
             ))
+        } else if quorum.may_be_ready_soon(&to) {
+            None
         } else {
-            quorum.why_not_ready(&to).filter(|_| !quorum.may_be_ready_soon(&to))
+            quorum.why_not_ready(&to)
         };
         if let Some(why) = why_not {
             return self.base.act(Action::RefuseHandover(why));
@@ -199,7 +201,7 @@ impl RoleMachine {
     /// some heartbeats old and the node may be off by now.
     pub(super) fn check_handover(&mut self, now: Instant) {
         let is_due = self.handover_start().is_some_and(|at| now >= at);
-        if let Some((_, to)) = self.pending_handover.take_if(|_| is_due) {
+        if is_due && let Some((_, to)) = self.pending_handover.take() {
             self.begin_switchover(now, to);
         }
         let reply_deadline = self.reply_deadline_from(now);

@@ -68,7 +68,8 @@ impl RoleShared {
 
     /// Takes a report from the worker and returns its events. The delay of the report shows how busy the host is.
     pub(super) fn receive_report(&mut self, now: Instant, report: WorkerReport) -> Vec<WorkerEvent> {
-        let late = self.lateness.record(now, self.worker.silent_since().filter(|_| self.worker.has_begun()));
+        let silent_since = if self.worker.has_begun() { self.worker.silent_since() } else { None };
+        let late = self.lateness.record(now, silent_since);
         self.backoff.record_lateness(now, late, self.heartbeat());
         self.worker.on_report(now, report)
     }

@@ -37,8 +37,9 @@ impl Monitor {
 
     /// When to retry monitoring that was not possible yet, for a resource that has been steady from `since` on.
     pub(crate) fn retry_at(&self, since: Instant, heartbeat: Duration) -> Option<Instant> {
-        let is_not_ready = |active: &ActiveMonitor| !active.valid_for.is_zero() && active.valid_for < heartbeat;
-        self.0.filter(is_not_ready).map(|_| since + RETRY_DELAY)
+        let active = self.0?;
+        let is_not_ready = !active.valid_for.is_zero() && active.valid_for < heartbeat;
+        if is_not_ready { Some(since + RETRY_DELAY) } else { None }
     }
 
     /// `status` must run once in this many heartbeats.

@@ -22,7 +22,7 @@ impl RoleMachine {
                 // read that from the disk. The assumed vote of the other of two nodes is never on disk.
                 let is_on_disk = !base.lacks_pin_record && pinned.is_some_and(|quorum| quorum.assumed_peer().is_none());
                 let leaves_running = leaves_running || (is_paused && is_on_disk);
-                let snapshot = quorum.filter(|_| !leaves_running).map(Quorum::snapshot);
+                let snapshot = if leaves_running { None } else { quorum.map(Quorum::snapshot) };
                 let await_daemon = snapshot.map(|lease| LeaseSnapshot { checks: base.check_history.clone(), ..lease });
                 OrphanPolicy {
                     await_daemon,

@@ -200,10 +200,14 @@ impl Primary {
         self.stop_without_lease(now, base, quorum);
         let has_begun = |quorum: &Quorum| quorum.is_forced() || (self.believed_running && quorum.holds(now));
         self.is_incumbent |= quorum.is_some_and(has_begun);
-        let movable = quorum.filter(|_| !base.is_paused() && !base.is_handing_over);
-        let give_up =
-            movable.and_then(|quorum| self.why_withdraw(base, quorum).or_else(|| why_leave_network(base, quorum)));
-        give_up.or_else(|| self.start_if_allowed(now, base, quorum))
+        let is_movable = !base.is_paused() && !base.is_handing_over;
+        if is_movable
+            && let Some(quorum) = quorum
+            && let Some(give_up) = self.why_withdraw(base, quorum).or_else(|| why_leave_network(base, quorum))
+        {
+            return Some(give_up);
+        }
+        self.start_if_allowed(now, base, quorum)
     }
 
     /// A node that got the role without an election takes the eligibility test before its first `start`.
@@ -324,7 +328,9 @@ impl Primary {
     /// Sets the state of a resource whose `status` says that it runs. After a start, it is starting until its checks pass.
     /// A system container is starting during each of its boots.
     fn confirm_start(&mut self, base: &mut RoleShared) {
-        self.unconfirmed_start.take_if(|_| !base.awaits_checks);
+        if !base.awaits_checks {
+            self.unconfirmed_start = None;
+        }
         base.set_state(if self.unconfirmed_start.is_some() || base.failures.boots {
             State::Starting
         } else {
@@ -435,7 +441,11 @@ impl Primary {
             StartDecision::Waits(why) => Some(why.clone()),
             StartDecision::Yes | StartDecision::TooManyAttempts(_) => None,
         };
-        if let Some(why) = wait.as_ref().filter(|_| !base.is_paused() && core::mem::take(&mut self.may_run_partly)) {
+        if let Some(why) = &wait
+            && !base.is_paused()
+            && self.may_run_partly
+        {
+            self.may_run_partly = false;
             // Stop what the failed start has left, because another node may run the resource during the wait.
             base.stop_now(format!("its start has failed, and another one waits: {why}"));
         }
@@ -482,9 +492,8 @@ impl Primary {
     /// A peer on which the resource has failed too, if it fails here and stays for that reason.
     pub(crate) fn also_failed_on(&self, now: Instant, base: &RoleShared) -> Option<&str> {
         let keeps_exiting = self.crash_loop_exits(now).is_some() && !self.has_recovered(now, base);
-        self.failed_peers
-            .first()
-            .filter(|_| has_application(&base.resource.exec) && (self.retry_at.is_some() || keeps_exiting))
+        let fails_here = self.retry_at.is_some() || keeps_exiting;
+        if fails_here && has_application(&base.resource.exec) { self.failed_peers.first() } else { None }
     }
 
     /// Gives up the role in a crash loop if a standby is ready, and otherwise logs it. A resource that is always
@@ -495,7 +504,11 @@ impl Primary {
         base: &mut RoleShared,
         quorum: Option<&Quorum>,
     ) -> Option<GiveUpReason> {
-        let times = self.crash_loop_exits(now).filter(|_| core::mem::take(&mut self.has_just_exited))?;
+        let times = self.crash_loop_exits(now)?;
+        if !self.has_just_exited {
+            return None;
+        }
+        self.has_just_exited = false;
         // The other containers of a stack keep serving when one exits.
         let has_service = base.failures.remains.has_service || base.resource.exec.has_stack();
         if quorum.is_some_and(|quorum| self.may_move(now, base, has_service, quorum)) {
@@ -557,7 +570,9 @@ impl Primary {
     /// longer delays the start. Only two peers are waited for indefinitely: a former primary that has not stopped the
     /// resource, and a primary that runs it because an operator has forced it.
     fn why_wait_for_peer(&self, now: Instant, base: &RoleShared, quorum: &Quorum) -> Option<String> {
-        if let Some(node) = quorum.unstopped_peer().or(quorum.found_running_peer()).filter(|_| !quorum.is_forced()) {
+        if let Some(node) = quorum.unstopped_peer().or(quorum.found_running_peer())
+            && !quorum.is_forced()
+        {
             return Some(format!("{node} has not stopped it yet"));
         }
         let (remote, role, state) = quorum.running_peer()?;
@@ -569,7 +584,10 @@ impl Primary {
 
     /// The reason why the start was delayed at the last decision.
     pub(crate) fn wait_reason(&self) -> Option<&str> {
-        self.wait.as_ref().filter(|_| self.wants_start).map(|wait| wait.why.as_str())
+        match &self.wait {
+            Some(wait) if self.wants_start => Some(wait.why.as_str()),
+            _ => None,
+        }
     }
 }
 
@@ -593,7 +611,9 @@ fn log_failed_part(base: &mut RoleShared) {
 
 /// Clients cannot reach this primary, and could reach an eligible standby or a peer that has taken the addresses.
 fn why_leave_network(base: &RoleShared, quorum: &Quorum) -> Option<GiveUpReason> {
-    if let Some(unmet) = base.host.requirement.as_ref().filter(|_| quorum.may_have_rival()) {
+    if let Some(unmet) = &base.host.requirement
+        && quorum.may_have_rival()
+    {
         return Some(GiveUpReason::Ineligible(unmet.to_string()));
     }
     let why = base.host.network.as_ref()?;

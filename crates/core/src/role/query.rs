@@ -37,7 +37,10 @@ impl RoleMachine {
     /// The lease that a secondary has won but not yet taken up as primary.
     #[must_use]
     pub fn won_lease(&self) -> Option<Grant> {
-        self.quorum().filter(|_| self.role() == Role::Secondary && self.base.shutdown.is_none())?.grant()
+        if self.role() != Role::Secondary || self.base.shutdown.is_some() {
+            return None;
+        }
+        self.quorum()?.grant()
     }
 
     /// Whether the resource has exited unexpectedly a moment ago.
@@ -99,7 +102,10 @@ impl RoleMachine {
 
     /// Why a secondary is not ready to take over, according to its script.
     pub(crate) fn not_ready(&self) -> Option<&String> {
-        self.base.not_ready.as_ref().filter(|_| self.role() == Role::Secondary && self.quorum.is_some())
+        if self.role() != Role::Secondary || self.quorum.is_none() {
+            return None;
+        }
+        self.base.not_ready.as_ref()
     }
 
     /// Why this node has not got the lease that it wants, or why a primary that holds the lease has not started the

@@ -90,7 +90,7 @@ impl RoleMachine {
         self.base.await_pins_until = None;
         self.base.leaves_running = is_pinned;
         self.log_left_running(false);
-        if let Some(shutdown) = self.base.shutdown.as_ref().filter(|_| !is_pinned) {
+        if !is_pinned && let Some(shutdown) = &self.base.shutdown {
             let reason = shutdown.reason.clone();
             self.base.close(reason);
         }
@@ -154,7 +154,9 @@ impl RoleMachine {
             quorum.connect_missing(&mut self.base);
         }
         let until = *self.await_connects_until.get_or_insert(now + self.base.heartbeat() / CONNECT_WAIT_DIVISOR);
-        self.await_connects_until.take_if(|_| now >= until || !quorum.has_useful_connect());
+        if now >= until || !quorum.has_useful_connect() {
+            self.await_connects_until = None;
+        }
         self.await_connects_until.is_some()
     }
 

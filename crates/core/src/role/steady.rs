@@ -62,7 +62,7 @@ impl RoleMachine {
             _ => return None,
         };
         // A deferred `status` will be run by the worker, so the steady path must not run one.
-        let status = status.filter(|_| !base.has_hook(Hook::Status));
+        let status = if base.has_hook(Hook::Status) { None } else { status };
         let (sessions, lease, due) = quorum.steady_plan(now, base)?;
         let ends = quorum.next_reconnect(now, heartbeat).into_iter().chain(base.monitor.retry_at(now, heartbeat)).min();
         Some(SteadyPlan {

@@ -53,7 +53,8 @@ fn is_deferrable(command: &WorkerCommand) -> bool {
 impl WorkerHandle {
     /// `adopted` is the status of a worker that was started by the previous daemon.
     pub(crate) fn new(now: Instant, adopted: Option<WorkerActivity>) -> Self {
-        Self { last_report: adopted.as_ref().map(|_| now), status: adopted.unwrap_or_default(), ..Self::default() }
+        let last_report = if adopted.is_some() { Some(now) } else { None };
+        Self { last_report, status: adopted.unwrap_or_default(), ..Self::default() }
     }
 
     pub(crate) const fn has_begun(&self) -> bool {
@@ -94,7 +95,10 @@ impl WorkerHandle {
     }
 
     pub(super) fn permit_expiry(&self) -> Option<Instant> {
-        self.permit.filter(|_| !is_disabled(Rule::StopAtEnd)).map(|permit| permit.until)
+        if is_disabled(Rule::StopAtEnd) {
+            return None;
+        }
+        self.permit.map(|permit| permit.until)
     }
 
     /// The commands that the worker is not yet known to have handled.
@@ -177,7 +181,10 @@ impl WorkerHandle {
     /// When to ping the worker: after two silent heartbeats, and shortly before and at the end of its permit, when it
     /// must be responsive.
     fn next_ping(&self, heartbeat: Duration) -> Option<Instant> {
-        let reported = self.last_report.filter(|_| self.unanswered.is_empty())?;
+        if !self.unanswered.is_empty() {
+            return None;
+        }
+        let reported = self.last_report?;
         let near_end = self.permit.into_iter().flat_map(|permit| [permit.until - heartbeat / 2, permit.until]);
         near_end.filter(|at| *at > reported).chain([reported.max(self.excused_until) + heartbeat * 2]).min()
     }

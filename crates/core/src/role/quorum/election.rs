@@ -117,13 +117,19 @@ impl Quorum {
             self.lose_round(now, base, None);
         }
         self.repeat_if_due(now, base);
-        let Some(candidacy) = self.candidacy.as_ref().filter(|_| !self.lease.claim.is_campaigning()) else { return };
+        if self.lease.claim.is_campaigning() {
+            return;
+        }
+        let Some(candidacy) = &self.candidacy else { return };
         let request_at = candidacy.lost.map_or(candidacy.request_at, |(at, wait)| candidacy.request_at.max(at + wait));
         let asks_at = request_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
         let free = if is_freed { Some(now) } else { self.votes_free_at(now, base) };
         let earliest = request_at.max(self.head_start_end(base).unwrap_or_default()).max(self.admission_wait_end(base));
-        let due = free.map(|free| free.max(earliest)).filter(|_| self.has_staying_quorum());
+        let due = match free {
+            Some(free) if self.has_staying_quorum() => Some(free.max(earliest)),
+            _ => None,
+        };
         if due.is_some_and(|due| now >= due) {
             return self.request_votes(now, base, false);
         }
@@ -248,7 +254,9 @@ impl Quorum {
     /// Handles the reply of a voter, which may be a peer or this node.
     pub(crate) fn on_vote_reply(&mut self, now: Instant, base: &mut RoleShared, node: &str, reply: &VoteReply) {
         let was_awaited = self.lease.claim.awaits(node);
-        if let Some(why) = reply.refused.as_ref().filter(|_| self.lease.claim.is_repeat(reply.round)) {
+        if let Some(why) = &reply.refused
+            && self.lease.claim.is_repeat(reply.round)
+        {
             if was_awaited && *why == Refusal::NotRecorded {
                 self.extend_round(now, base);
             }

@@ -74,11 +74,11 @@ impl Quorum {
 
     /// The end of the lease, if a quorum has pinned its votes for a limited time.
     pub(crate) fn timed_pin_end(&self, now: Instant) -> Option<Instant> {
-        self.lease
-            .claim
-            .pinned_quorum_until()
-            .filter(|until| *until != FOREVER)
-            .map(|_| self.lease.claim.until().unwrap_or(now))
+        let pinned_until = self.lease.claim.pinned_quorum_until()?;
+        if pinned_until == FOREVER {
+            return None;
+        }
+        Some(self.lease.claim.until().unwrap_or(now))
     }
 
     /// The number of votes pinned to this node, and the number of voters.

@@ -76,14 +76,20 @@ impl Quorum {
         let waits = self.role == Role::Secondary
             && base.last_holder == LastHolder::GoesFirst
             && self.may_be_alone() == MayBeAlone::No;
-        let ended = self.outage.ended.filter(|_| waits && !base.backoff.sheds_load())?;
+        if !waits || base.backoff.sheds_load() {
+            return None;
+        }
+        let ended = self.outage.ended?;
         Some(ended + head_start(base))
     }
 
     /// The end of the lease, and when its renewal becomes overdue. `None` with many resources, where further attempts
     /// would overload the daemon.
     fn renewal_times(&self, base: &RoleShared) -> Option<(Instant, Instant)> {
-        let end = self.lease_end().filter(|_| base.shutdown.is_none() && !base.backoff.sheds_load())?;
+        if base.shutdown.is_some() || base.backoff.sheds_load() {
+            return None;
+        }
+        let end = self.lease_end()?;
         Some((end, end - self.terms().lease.saturating_sub(renewal_overdue_after(&base.resource))))
     }
 

@@ -261,7 +261,10 @@ impl QuorumPeer {
 
     /// The peer's name and the logged reason why it is unreachable.
     pub(super) fn why_missing(&self, resource: &Resource) -> Option<(String, &Reason<NoContact>)> {
-        let why = self.unreachable.why().filter(|_| !self.is_up() || self.is_outdated)?;
+        if self.is_up() && !self.is_outdated {
+            return None;
+        }
+        let why = self.unreachable.why()?;
         let node = self.node.as_deref().or_else(|| resource.node_at(&self.address));
         // A `friends` entry that is not a node is not reported as missing.
         node.map(str::to_string).or_else(|| (!self.is_friend).then(|| self.address.to_string())).zip(Some(why))

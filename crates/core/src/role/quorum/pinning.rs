@@ -43,7 +43,7 @@ impl Quorum {
         let end = if is_alone && (claim.has_only_copy_pins() || !base.is_paused()) {
             None
         } else if base.is_paused() {
-            base.pause.ends().filter(|_| !self.leaves_running)
+            if self.leaves_running { None } else { base.pause.ends() }
         } else {
             Some(self.restart_pin_until?)
         };

@@ -32,7 +32,7 @@ const MIN_DECLINED_TIME: Duration = Duration::from_secs(15);
 impl QuorumPeer {
     /// The peer's latest reply, if it is no older than `span`.
     fn fresh(&self, now: Instant, span: Duration) -> Option<&HeartbeatReply> {
-        self.reply.as_ref().filter(|_| now.since(self.replied_at) <= span)
+        if now.since(self.replied_at) <= span { self.reply.as_ref() } else { None }
     }
 
     /// When the peer's vote will be free for `me`, unless a newer reply says otherwise. `None` if that is unknown or
@@ -74,9 +74,12 @@ impl Quorum {
             // The lease would be of no use: the start has to wait for that peer.
             return None;
         }
-        let free = self.voting().filter_map(|peer| peer.free_at(now, span, self.lease.claim.me()));
+        let mut free: Vec<Instant> =
+            self.voting().filter_map(|peer| peer.free_at(now, span, self.lease.claim.me())).collect();
         // With two nodes, the assumed vote of a peer that is certainly off counts as free.
-        let mut free: Vec<Instant> = free.chain(self.lease.claim.assumed_peer().map(|_| now)).collect();
+        if self.lease.claim.assumed_peer().is_some() {
+            free.push(now);
+        }
         free.sort_unstable();
         free.get(others).copied()
     }
@@ -107,7 +110,10 @@ impl Quorum {
         if self.role != Role::Primary || self.has_held || !may_start || self.candidacy.as_ref().is_none_or(is_early) {
             return;
         }
-        let Some(holder) = self.holder(now, base).filter(|_| self.is_blocked_only_by_holder(now, base)) else { return };
+        let Some(holder) = self.holder(now, base) else { return };
+        if !self.is_blocked_only_by_holder(now, base) {
+            return;
+        }
         let claims = self.candidacy.as_ref().and_then(|candidacy| candidacy.claims);
         let patience = (base.heartbeat() * DECLINED_BEATS).max(MIN_DECLINED_TIME);
         let first = claims.filter(|(_, last)| now.since(*last) < patience).map_or(now, |(first, _)| first);

@@ -175,18 +175,18 @@ impl Quorum {
         let is_pinned = reply.is_pinned || reply.bound_for > with_drift(self.lease.claim.configured_terms().hold());
         let is_pinned_to_us = is_pinned && reply.bound.as_deref() == Some(self.lease.claim.me());
         let may_go_alone = is_fenced_pair(&base.resource) && self.role == Role::Primary;
-        self.lease
-            .claim
-            .peer
-            .set_pinned_by(peer.node.clone().filter(|_| may_go_alone && reply.is_pinned && is_pinned_to_us));
+        let pinned_by = if may_go_alone && reply.is_pinned && is_pinned_to_us { peer.node.clone() } else { None };
+        self.lease.claim.peer.set_pinned_by(pinned_by);
         if has_taken_over(peer, &reply) && self.lease.claim.epoch().is_none() {
             self.lease.claim.peer.on_taken_over();
         }
         let is_rival =
             is_pinned && reply.bound == peer.node && reply.role == Role::Primary && reply.state == State::Stopped;
         (peer.replied_at, peer.may_leave) = (now, false);
-        let announced =
-            peer.announced_voters.filter(|known| known.0 == configured && reply.seq >= known.1).map(|_| configured);
+        let announced = match peer.announced_voters {
+            Some((digest, seq)) if digest == configured && reply.seq >= seq => Some(configured),
+            _ => None,
+        };
         peer.node.iter().for_each(|node| self.peer_voter_sets.on_reply(node, announced, &reply));
         let (node, highest, was_silent) = (peer.node.clone(), reply.epoch, peer.reply.replace(reply).is_none());
         self.note_contact(now, base);
@@ -221,7 +221,8 @@ impl Quorum {
     /// Checks a reply for signs that another node holds the lease or runs the resource.
     fn check_other_holder(&mut self, now: Instant, base: &RoleShared, session: SessionId, reply: &HeartbeatReply) {
         let Some(peer) = self.peers.iter().find(|peer| peer.has_session(session)) else { return };
-        let yields = why_yield(now, base, &self.lease.claim, reply, peer).filter(|_| self.role == Role::Primary);
+        let yields =
+            if self.role == Role::Primary { why_yield(now, base, &self.lease.claim, reply, peer) } else { None };
         let is_forced = matches!(yields, Some(QuorumEvent::Forced { .. }));
         if let Some(holder) = later_holder(&self.lease.claim, peer.node.as_deref(), reply)
             && !is_forced
@@ -235,8 +236,11 @@ impl Quorum {
             self.candidacy = None;
             self.events.extend(peer.node.clone().map(|holder| QuorumEvent::LeaseTaken { holder, epoch: reply.epoch }));
             // Without a running resource, no expiry would end the role, and this node would stay primary without a campaign.
-            self.events
-                .extend(peer.node.clone().filter(|_| !self.may_run).map(|holder| QuorumEvent::Declined { holder }));
+            if !self.may_run
+                && let Some(holder) = peer.node.clone()
+            {
+                self.events.push(QuorumEvent::Declined { holder });
+            }
         }
         self.lease.claim.observe_epoch(reply.epoch);
         if reply.role == Role::Primary && reply.state == State::Run {

@@ -38,7 +38,8 @@ impl Quorum {
         let bound = self.peers.iter().find_map(|peer| {
             let reply = peer.reply.as_ref()?;
             let holder = reply.bound.as_ref().filter(|holder| *holder != self.lease.claim.me())?;
-            let (holder, left) = (holder.clone(), now.map_or(Duration::ZERO, |_| reply.bound_for));
+            let holder = holder.clone();
+            let left = if now.is_some() { reply.bound_for } else { Duration::ZERO };
             let why = if reply.is_pinned { Refusal::Pinned { holder } } else { Refusal::Bound { holder, left } };
             Some(format!("{}: {why}", peer.name()))
         });
@@ -212,10 +213,10 @@ impl Quorum {
         // A reply takes milliseconds. A peer whose reply is a whole heartbeat overdue is shown as disconnected,
         // although its session is closed only after `timeout`.
         let is_overdue = |peer: &QuorumPeer| peer.is_overdue(now, base.heartbeat());
-        let report = |peer: &QuorumPeer| match (self.role, peer.reply.as_ref().filter(|_| !is_overdue(peer))) {
-            (Role::Witness, Some(reply)) => RemoteReport::Polled(Some(reply.role), reply.state),
-            (Role::Witness, None) => RemoteReport::Polled(None, State::Unknown),
-            (_, reply) => RemoteReport::Connected(reply.is_some()),
+        let report = |peer: &QuorumPeer| match (self.role, &peer.reply) {
+            (Role::Witness, Some(reply)) if !is_overdue(peer) => RemoteReport::Polled(Some(reply.role), reply.state),
+            (Role::Witness, _) => RemoteReport::Polled(None, State::Unknown),
+            (_, reply) => RemoteReport::Connected(reply.is_some() && !is_overdue(peer)),
         };
         self.peers.iter().filter(|peer| !peer.is_friend).map(report).collect()
     }
