@@ -114,14 +114,19 @@ impl Supervisor {
     }
 
     /// Runs a step of the role machine if it has pending input or a deadline has passed.
-    pub(super) fn drive_role(&mut self, cx: &mut Context<'_>) -> Option<()> {
-        let id = self.worker().filter(|_| self.role_deadline().is_some_and(|at| cx.now >= at))?;
+    pub(super) fn drive_role(&mut self, cx: &mut Context<'_>) {
+        let Some(id) = self.worker() else { return };
+        let is_due = self.role_deadline().is_some_and(|at| cx.now >= at);
+        if !is_due {
+            return;
+        }
         self.leave_steady(cx, None);
         self.carryover.network = self.carryover.network.updated(cx, &self.facts());
         let (host, awaits_checks) = (self.host_facts(cx.now), self.health.start_awaits_checks(&self.facts()));
         let is_restarting = self.role == Role::Primary && !self.leaving && !self.is_settled();
         let (check_history, last_holder) = (self.health.history(), self.last_holder(cx.now));
-        let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
+        let Some(machine) = &mut self.current.machine else { return };
+        let Some(machine) = machine.begin_step(cx.now) else { return };
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
         (machine.base.check_history, machine.base.is_restarting) = (check_history, is_restarting);
         machine.base.last_holder = last_holder;
@@ -131,7 +136,7 @@ impl Supervisor {
         self.note_images(cx);
         self.note_starts(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));
-        let state = self.current.state()?;
+        let Some(state) = self.current.state() else { return };
         let holds = self.role == Role::Primary && self.held_until().is_some_and(|until| cx.now < until);
         self.exits.must_stop = state == State::Failed || (self.exits.must_stop && state != State::Stopped && !holds);
         self.exits.spawn_error = None;
@@ -145,7 +150,6 @@ impl Supervisor {
         self.record_pause(cx);
         self.release_unused_own_vote(cx);
         self.finish_program_change(cx);
-        Some(())
     }
 
     /// Forgets an earlier lease that is no longer needed, and records what the role machine has learned about the peers.

@@ -130,7 +130,10 @@ impl Supervisor {
         let terms = terms(&settings);
         let renewable = if until == FOREVER { snapshot.pinned_terms } else { snapshot.terms };
         let is_same = renewable == Some(terms) && Voters::new(snapshot.voters) == Voters::of(&settings);
-        let grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
+        let grant = match epoch {
+            Some(epoch) if is_same => Some(Grant { epoch, until, terms }),
+            _ => None,
+        };
         // This overrides the lease end from the pause record, which may be outdated.
         let lease = self.lease_mut();
         *lease = LeaseHolder::recovered((!snapshot.is_forced).then_some(until), Some(budget)).with_grant(grant);
@@ -203,7 +206,9 @@ impl Supervisor {
             _ if reason.is_takeover() => Some(self.inbound.me().to_string()),
             _ => None,
         };
-        self.hold_off_until.take_if(|_| matches!(reason, RoleReason::Operator(_)));
+        if matches!(reason, RoleReason::Operator(_)) {
+            self.hold_off_until = None;
+        }
         self.legacy.iter_mut().for_each(|legacy| legacy.on_role(cx, &reason));
         self.switchover.forget_handover();
         match self.worker {
@@ -257,7 +262,10 @@ impl Supervisor {
 
     /// The facts from which a reload is planned.
     pub(crate) fn reload_facts(&self) -> Facts<'_> {
-        let state = self.current.machine.as_ref().filter(|_| self.role == Role::Primary).map(|of| of.base.state);
+        let state = match &self.current.machine {
+            Some(machine) if self.role == Role::Primary => Some(machine.base.state),
+            _ => None,
+        };
         let is_able = state == Some(State::Run) && self.active_worker().is_some();
         Facts {
             program: self.program(),
@@ -314,7 +322,10 @@ impl Supervisor {
             return;
         }
         let removed = self.settings.nodes.iter().find(|node| !settings.nodes.contains(node));
-        if let Some(node) = removed.filter(|_| self.runs_by_force() && is_pair(self.settings.nodes.len())) {
+        if let Some(node) = removed
+            && self.runs_by_force()
+            && is_pair(self.settings.nodes.len())
+        {
             // The takeover has stated that this node is off. A vote that is pinned to it would never become free.
             self.inbound.withdraw_vote(cx, &self.settings, node);
         }
@@ -415,7 +426,9 @@ impl Supervisor {
 
     /// A planned restart. A primary waits for its own database, although a standby would be ready sooner.
     pub(super) fn restart_as_planned(&mut self, cx: &mut Context<'_>, reason: &str) {
-        if let Some(replicas) = self.replicas.as_mut().filter(|_| self.role == Role::Primary) {
+        if self.role == Role::Primary
+            && let Some(replicas) = &mut self.replicas
+        {
             replicas.expect_restart();
         }
         self.restart_resource(cx, reason);

@@ -33,7 +33,7 @@ pub(crate) struct ClientNetwork {
 
 impl ClientNetwork {
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.cut_off_at.filter(|_| self.fault.is_none())
+        if self.fault.is_some() { None } else { self.cut_off_at }
     }
 
     /// The state that follows from the present paths and replies. The eligibility test reads it.

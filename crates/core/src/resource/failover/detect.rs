@@ -230,12 +230,12 @@ impl Supervisor {
         let is_awaited = self.quorum().is_some_and(|lease| lease.peer_awaits_start_slot());
         let before =
             self.detector.queued_peer.or(is_awaited.then_some(QueuedPeer { since: cx.now, got_slot_at: None }));
-        let Some(awaited) = before.filter(|_| {
-            !self.detector.has_heard
-                && self.start_slot.queue_state(&self.settings) == crate::scheduler::start_queue::QueueState::Idle
-        }) else {
+        let Some(awaited) = before else { return cx.now };
+        if self.detector.has_heard
+            || self.start_slot.queue_state(&self.settings) != crate::scheduler::start_queue::QueueState::Idle
+        {
             return cx.now;
-        };
+        }
         let got_slot_at = (!is_awaited).then(|| awaited.got_slot_at.unwrap_or(cx.now));
         self.detector.queued_peer = Some(QueuedPeer { got_slot_at, ..awaited });
         if let Some(got_slot_at) = got_slot_at {

@@ -184,7 +184,12 @@ impl Supervisor {
         if self.has_better_copy_elsewhere(now) {
             return Some(StaysSecondary::BetterCopy);
         }
-        self.holds_off(now).filter(|_| !self.is_last_candidate(now)).map(StaysSecondary::HoldsOff)
+        if let Some(left) = self.holds_off(now)
+            && !self.is_last_candidate(now)
+        {
+            return Some(StaysSecondary::HoldsOff(left));
+        }
+        None
     }
 
     /// Whether no other node that could run the resource is heard. Holding off would then leave the resource running

@@ -30,12 +30,18 @@ impl Inbound {
 
 impl Supervisor {
     pub(in crate::resource) fn fence_deadline(&self) -> Option<Instant> {
-        self.inbound.fence.deadline(&self.settings).filter(|_| !self.is_legacy() && self.inbound.voter().is_some())
+        if self.is_legacy() || self.inbound.voter().is_none() {
+            return None;
+        }
+        self.inbound.fence.deadline(&self.settings)
     }
 
     /// With two nodes: how soon the peer could fence this host if this daemon fell silent now.
     pub fn fenced_after(&self) -> Option<Duration> {
-        crate::lease::timing::fenced_after(&self.settings, self.role).filter(|_| !self.is_paused() && !self.is_legacy())
+        if self.is_paused() || self.is_legacy() {
+            return None;
+        }
+        crate::lease::timing::fenced_after(&self.settings, self.role)
     }
 
     /// Whether this node may fence. It must be primary, or ready to take over as soon as it can.
@@ -74,7 +80,11 @@ impl Supervisor {
 
     /// With two nodes: the peer, while it is off and this node assumes its vote.
     pub(crate) fn assumed_peer(&self) -> Option<&str> {
-        self.inbound.down_node().filter(|_| self.inbound.fence.fenced_node().is_none() || self.is_agreed_pair())
+        let peer = self.inbound.down_node()?;
+        if self.inbound.fence.fenced_node().is_some() && !self.is_agreed_pair() {
+            return None;
+        }
+        Some(peer)
     }
 
     /// With two nodes: why the peer would not be fenced if it fell silent.
@@ -84,13 +94,19 @@ impl Supervisor {
                 "there has been no contact with {node} since hastmon started here, and it may be running the resource"
             ));
         }
-        let were_more = |voters: &&Voters| outgrows_pair(self.settings.nodes.len(), voters.len());
-        if let Some(before) = self.active_voters().filter(were_more).filter(|_| self.role == Role::Secondary) {
+        let were_more = |voters: &Voters| outgrows_pair(self.settings.nodes.len(), voters.len());
+        if self.role == Role::Secondary
+            && let Some(before) = self.active_voters()
+            && were_more(before)
+        {
             return Some(alloc::format!(
                 "the previous node list ({before}) is still in effect here, so two-node fencing does not apply"
             ));
         }
-        let node = self.unconfirmed_peer().filter(|_| self.inbound.down_node().is_none())?;
+        if self.inbound.down_node().is_some() {
+            return None;
+        }
+        let node = self.unconfirmed_peer()?;
         Some(alloc::format!("{node} has not yet confirmed that it uses the same two-node list, so it is not fenced"))
     }
 
@@ -143,16 +159,21 @@ impl Supervisor {
             return;
         }
         self.note_failing(cx);
-        let quorum = self.current.quorum().filter(|_| self.inbound.fence.has_fresh_reports(cx.now, &self.settings));
-        if let Some(lease) = quorum.filter(|_| is_fenced_pair(&self.settings)) {
+        let has_fresh_reports = self.inbound.fence.has_fresh_reports(cx.now, &self.settings);
+        let quorum = if has_fresh_reports { self.current.quorum() } else { None };
+        if let Some(lease) = quorum
+            && is_fenced_pair(&self.settings)
+        {
             self.inbound.fence.note_refusal(cx.now, |node| lease.is_refused_by(&self.settings, node));
         }
         // Many resources shut down one after another. One that is still waiting must not fence the host that stays up.
         let may_fence = !cx.common.stopping && self.may_fence(cx.now);
         let rank = if may_fence { self.inbound.rank(cx.now, &self.settings) } else { 0 };
         let is_holder = self.role == Role::Primary && self.lease().end().is_some();
-        let testimony =
-            quorum.filter(|_| self.settings.fence.is_some()).map(|quorum| quorum.testimony(cx.now, &self.settings));
+        let testimony = match quorum {
+            Some(quorum) if self.settings.fence.is_some() => Some(quorum.testimony(cx.now, &self.settings)),
+            _ => None,
+        };
         let testimony = testimony.as_ref();
         let settings = &self.settings;
         let holder =
@@ -163,7 +184,8 @@ impl Supervisor {
             .iter()
             .map(String::as_str)
             .find(|node| is_fenced_pair(settings) && *node != self.inbound.me());
-        cx.common.shared_fence.set_holder(settings, peer.zip(holder).filter(|_| !self.leaving));
+        let held = if self.leaving { None } else { peer.zip(holder) };
+        cx.common.shared_fence.set_holder(settings, held);
         if let Some(peer) = peer {
             cx.common.shared_fence.add_wait(&settings.name, self.inbound.fence.longer_lease(settings, peer));
         }

@@ -249,7 +249,9 @@ fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, i
         return FailoverOutlook::Cannot(public!("this host is the one that is cut off: {why}").into());
     }
     let fails = fence.failing_node().zip(Some(settings.name.as_str())).or_else(|| fence.failing_shared());
-    if let Some((node, name)) = fails.filter(|_| pins_votes(settings)) {
+    if let Some((node, name)) = fails
+        && pins_votes(settings)
+    {
         return FailoverOutlook::Cannot(
             public!(
                 "{node} has to be fenced first, and fencing failed; retrying (hastmonctl history --resource {name})"

@@ -39,7 +39,10 @@ impl Supervisor {
     pub(crate) fn pair_mode(&self) -> Option<PairMode> {
         let voters = self.carryover.voters.as_ref().map_or(self.settings.nodes.len(), Voters::len);
         let is_removed = self.leaving && !self.daemon_stopping;
-        self.settings.pair_mode_with(voters).filter(|_| !self.is_legacy() && !is_removed)
+        if self.is_legacy() || is_removed {
+            return None;
+        }
+        self.settings.pair_mode_with(voters)
     }
 
     /// Refuses settings with which this primary would need the vote of its absent peer again, and so would stop.
@@ -82,14 +85,17 @@ impl Supervisor {
         }
         self.check_own_disk(cx);
         let mode = self.pair_mode();
-        let peer = mode.and_then(|_| self.pair_peer()).map(String::from);
+        let peer = if mode.is_some() { self.pair_peer().map(String::from) } else { None };
         match &peer {
             Some(peer) if mode == Some(PairMode::PrimaryContinues) => self.update_casting_vote(cx, peer),
             _ => self.inbound.pair.casting_vote.give_up(),
         }
         self.inbound.record_casting_vote(cx, &self.settings);
         let is_allowed = peer.is_some_and(|peer| self.check_alone(cx, &peer));
-        let right = mode.filter(|_| is_allowed).map_or(MayBeAlone::No, MayBeAlone::from);
+        let right = match mode {
+            Some(mode) if is_allowed => MayBeAlone::from(mode),
+            _ => MayBeAlone::No,
+        };
         let is_peer_off = self.assumed_peer().is_some();
         let Some(quorum) = self.current.quorum() else { return };
         let is_unfounded = mode.is_some() && !is_allowed && !is_peer_off && quorum.assumed_peer().is_some();
@@ -276,9 +282,10 @@ impl Supervisor {
 
     /// The command that takes over from a silent peer, and the writes that it may lose.
     pub(crate) fn takeover_advice(&self, now: Instant) -> Option<String> {
-        let peer = self
-            .silent_peer(now)
-            .filter(|_| !self.inbound.has_casting_vote() && !self.holds_lease(now) && !self.is_paused())?;
+        let peer = self.silent_peer(now)?;
+        if self.inbound.has_casting_vote() || self.holds_lease(now) || self.is_paused() {
+            return None;
+        }
         let (me, name) = (self.inbound.me(), &self.settings.name);
         if self.replica_status(now).is_some_and(|own| own.lacks_data()) {
             return Some(format!(
@@ -311,7 +318,10 @@ impl Supervisor {
 
     /// The command with which a primary that has lost its peer also outlasts its own reboot.
     pub(crate) fn reboot_warning(&self, now: Instant) -> Option<Finding> {
-        let peer = self.silent_peer(now).filter(|_| self.inbound.has_casting_vote())?;
+        let peer = self.silent_peer(now)?;
+        if !self.inbound.has_casting_vote() {
+            return None;
+        }
         let (me, name) = (self.inbound.me(), &self.settings.name);
         let summary = public!("{me} serves alone, but would wait for {peer} after a reboot");
         let finding = Finding::new(CauseName::NodeUnreachable, false, summary).related(Relation::Absence, true);

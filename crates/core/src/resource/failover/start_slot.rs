@@ -110,11 +110,16 @@ impl Supervisor {
             self.hold_off_until = None;
             self.set_failed_start(cx, None);
         }
-        if let Some(replicas) = self.replicas.as_mut().filter(|_| role != Role::Primary) {
+        if role != Role::Primary
+            && let Some(replicas) = &mut self.replicas
+        {
             replicas.withdraw_choice();
         }
         let is_new = role == Role::Primary && self.role != Role::Primary;
-        if let Some(why) = self.why_barred().filter(|_| is_new && !self.is_paused()) {
+        if is_new
+            && !self.is_paused()
+            && let Some(why) = self.why_barred()
+        {
             self.set_role(cx, Role::Secondary, RoleReason::Restricted(why));
             return self.defer_primary(cx.now, reason);
         }
@@ -139,13 +144,20 @@ impl Supervisor {
 
     /// Whether an operator has given this node the role primary, which it has or waits for.
     pub(super) fn is_primary_by_operator(&self) -> bool {
-        let current = self.since.as_ref().filter(|_| self.role == Role::Primary).map(|(_, reason)| reason);
-        matches!(current.or(self.start_slot.primary.as_ref().map(|next| &next.reason)), Some(RoleReason::Operator(_)))
+        let reason = match (&self.since, &self.start_slot.primary) {
+            (Some((_, reason)), _) if self.role == Role::Primary => reason,
+            (_, Some(next)) => &next.reason,
+            (_, None) => return false,
+        };
+        matches!(reason, RoleReason::Operator(_))
     }
 
     /// Why a standby that was given the role primary does not take it up yet.
     pub(crate) fn why_primary_deferred(&self, now: Instant) -> Option<Message> {
-        let next = self.start_slot.primary.as_ref().filter(|_| self.role == Role::Secondary)?;
+        if self.role != Role::Secondary {
+            return None;
+        }
+        let next = self.start_slot.primary.as_ref()?;
         let eligibility = self.eligibility(now);
         let is_early = next.not_before.is_some_and(|at| now < at || eligibility == Eligibility::Pending);
         let has_alternative = || {
@@ -221,8 +233,9 @@ impl Supervisor {
             return;
         }
         self.start_slot.end();
-        let is_due = self.is_primary_due(cx.now);
-        if let Some(PendingPrimary { reason, before, .. }) = self.start_slot.primary.take_if(|_| is_due) {
+        if self.is_primary_due(cx.now)
+            && let Some(PendingPrimary { reason, before, .. }) = self.start_slot.primary.take()
+        {
             self.set_role(cx, Role::Primary, reason);
             self.previous = before;
         } else {
@@ -250,7 +263,8 @@ impl Supervisor {
         if self.start_slot.failed_slots > 0 && self.why_stay_secondary(now) == Some(StaysSecondary::Connected) {
             self.start_slot.failed_slots = 0;
         }
-        self.start_slot.check_at = self.start_slot.primary.as_ref().map(|_| now + self.settings.heartbeat_interval);
+        let is_pending = self.start_slot.primary.is_some();
+        self.start_slot.check_at = if is_pending { Some(now + self.settings.heartbeat_interval) } else { None };
         match self.start_slot.state {
             SlotState::Idle if self.is_primary_due(now) && self.may_wait(now, false) => {
                 self.start_slot.state = SlotState::Queued { released: false };
@@ -288,7 +302,7 @@ impl Supervisor {
     /// Whether the slot can be freed: the resource runs, its `start` has failed, or the takeover is off. A failed
     /// `start` is retried one heartbeat later without a slot.
     fn is_slot_finished(&self, now: Instant) -> bool {
-        let machine = self.role_machine().filter(|_| self.current.acts_as_primary);
+        let machine = if self.current.acts_as_primary { self.role_machine() } else { None };
         match self.role {
             _ if self.leaving || self.is_paused() => true,
             Role::Primary => machine.is_some_and(|machine| match machine.state() {

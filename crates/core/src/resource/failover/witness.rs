@@ -60,7 +60,10 @@ impl WitnessState {
 impl Supervisor {
     /// The start of the silence, while this node is a witness in lease mode.
     fn witness_silent_since(&self) -> Option<Instant> {
-        self.current.witness.since.filter(|_| self.role == Role::Witness && self.active_worker().is_some())
+        if self.role != Role::Witness || self.active_worker().is_none() {
+            return None;
+        }
+        self.current.witness.since
     }
 
     /// When the next complaint is due.
