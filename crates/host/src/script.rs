@@ -19,7 +19,7 @@ use rustix::process::Pid;
 use tokio::process::{Child, Command};
 
 pub use self::file::why_not_started;
-use crate::helper::parts;
+use crate::helper::parts::{self, HookTask};
 
 /// The command for a resource's script with its environment, without arguments. It gets its own process group and no
 /// input.
@@ -33,15 +33,16 @@ pub fn prepare(
     event: (&str, Duration),
     reason: &str,
 ) -> io::Result<Command> {
-    prepare_in(None, program, node, role, event, reason)
+    prepare_in(None, HookTask::Event, program, node, role, event, reason)
 }
 
-/// Like [`prepare`], for a run whose scripts start their processes in this group.
+/// Like [`prepare`], for a run whose scripts start their processes in this group. Only parts get the `task`.
 ///
 /// # Errors
 /// Fails if this program's executable is needed and cannot be found.
 pub fn prepare_in(
     group: Option<&ScriptGroup>,
+    task: HookTask,
     (exec, name, inherit_locale): (&Program, &str, bool),
     node: &str,
     role: Role,
@@ -52,10 +53,10 @@ pub fn prepare_in(
         && hastmon_part::detached::DetachMark::new(name, node).is_set();
     let mut command = match exec {
         // The script of a detached resource must not stop it.
-        Program::Script(_) if is_hook_of_detached => parts::command(&[])?.into(),
+        Program::Script(_) if is_hook_of_detached => parts::command(&[], task)?.into(),
         Program::Script(path) if group.is_some() => parts::script_in_group(path)?.into(),
         Program::Script(path) => Command::new(path),
-        Program::Parts(parts) => parts::command(parts)?.into(),
+        Program::Parts(parts) => parts::command(parts, task)?.into(),
     };
     command
         .env("HASTMON_RESOURCE", name)

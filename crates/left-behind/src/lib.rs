@@ -43,8 +43,6 @@ pub use self::signs::Signs;
 
 /// The call that asks a node for its [`Survey`], and the event of the helper that makes an [`Inventory`].
 pub const OP: &str = "left-behind";
-/// The environment variable that passes an [`Order`] to that helper.
-pub const ORDER_VARIABLE: &str = "HASTMON_INVENTORY";
 const DATABASE_STEPS: &str = "see \"A database in a container\" in /usr/share/doc/hastmon/docs/compose.md";
 const ALLOW_DATABASES: &str = " databases=allow";
 

@@ -13,8 +13,8 @@ use rustix::event::{Timespec, poll};
 use rustix::fs::{MemfdFlags, OFlags, SealFlags, fcntl_add_seals, fcntl_setfl, memfd_create};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The environment variable that passes the parts to the helper process. It may hold secrets, so it is removed for
-/// every program started for a part.
+/// The environment variable that passes the request, with the parts, to the helper process. It may hold secrets, so it
+/// is removed for every program started for a part.
 pub const PARTS_VARIABLE: &str = "HASTMON_PARTS";
 /// The search path for system programs, independent of the daemon's environment.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

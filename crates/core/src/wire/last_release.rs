@@ -12,6 +12,9 @@
 //! | The empty field `Survey::settings` | `left-behind/lib.rs` |
 //! | The flag `sends_moments` | `directory/engine/wire.rs` |
 //! | `is_moment` in a redo record, for a downgrade | `directory/engine/redo.rs` |
+//!
+//! On FreeBSD, its daemons and workers also run this program as their parts helper, because `self_program` is a path
+//! there. Delete `of_last_release` in `host/helper/parts/request.rs`, which reads their variables, at the same time.
 
 use alloc::format;
 use alloc::string::String;

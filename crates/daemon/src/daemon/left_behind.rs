@@ -19,13 +19,14 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::incoming::Call;
 use hastmon_host::cluster::peer::Peer;
+use hastmon_host::helper::parts::HookTask;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
-use hastmon_host::script::prepare;
+use hastmon_host::script::prepare_in;
 use hastmon_left_behind::{
-    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, data_of_others, elsewhere,
+    Comparison, Entry, Inventory, OP, Order, Scope, Signs, Survey, compare, data_of_others, elsewhere,
 };
 
 /// Leaves time for the slowest answers of a container engine.
@@ -144,9 +145,10 @@ impl Search {
             return Err(io::Error::other(format!("{} does not run the parts of {name}", self.node)));
         }
         let reason = "hastmon looks for files that a move would leave behind";
-        let mut command = prepare((exec, name, false), &self.node, *role_on_start, (OP, TIME_LIMIT), reason)?;
         let order = Order { elsewhere: self.elsewhere.clone(), of_others: self.of_others.clone(), ..order.clone() };
-        command.arg(OP).arg(name).args(local_paths).env(ORDER_VARIABLE, serde_json::to_string(&order)?);
+        let (task, program) = (HookTask::Inventory(order), (exec, name.as_str(), false));
+        let mut command = prepare_in(None, task, program, &self.node, *role_on_start, (OP, TIME_LIMIT), reason)?;
+        command.arg(OP).arg(name).args(local_paths);
         Ok(super::part_checks::run(&self.starter, command, TIME_LIMIT).await?.ok_or(io::ErrorKind::TimedOut)?.stdout)
     }
 }

@@ -13,7 +13,7 @@ use hastmon_core::config::{Program, Resource};
 use hastmon_core::hooks::{Exit, Hook, HookOutcome, HookRun};
 use hastmon_core::types::Role;
 use hastmon_core::worker::{Input, Worker};
-use hastmon_host::helper::parts::{StopOptions, addresses};
+use hastmon_host::helper::parts::{HookTask, StopOptions};
 use hastmon_host::os::realtime::{self, Starter};
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{heap, process, reboot, thread};
@@ -265,6 +265,7 @@ impl HookProcesses {
         let mut command = prepare_in(
             // The helper that enters the group would turn a script that cannot be started into one that fails.
             if is_script && self.was_not_started.get() { None } else { group },
+            task(worker, call.hook),
             (&resource.exec, &resource.name, resource.inherit_locale),
             &self.node,
             self.role,
@@ -273,21 +274,29 @@ impl HookProcesses {
         )?;
         if is_script {
             command.envs(group.map(|group| (ScriptGroup::MARK, &group.0)));
-        } else if call.hook.is_stop() {
-            let options = StopOptions { is_planned: !worker.is_in_haste(), defaults: worker.stop_defaults() };
-            command.envs([options.variable()]);
         }
         command
             .args(call.hook.arguments(&resource.name))
             .envs(worker.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
-            .envs(worker.address_change(call.hook).map(addresses::variable))
-            .envs(worker.part_restart(call.hook).map(hastmon_host::helper::parts::restart::variable))
             .env(MARK, mark.unwrap_or_default())
             // The worker's own standard input is `/dev/null`, which saves opening it for each run.
             .stdin(Stdio::inherit())
             .stdout(writer.try_clone()?)
             .stderr(writer);
         Ok((command, output))
+    }
+}
+
+/// The work that the parts helper does for this hook.
+fn task(worker: &Worker, hook: Hook) -> HookTask {
+    if let Some(restart) = worker.part_restart(hook) {
+        HookTask::RestartParts(restart.clone())
+    } else if let Some(change) = worker.address_change(hook) {
+        HookTask::ChangeParts(change.clone())
+    } else if hook.is_stop() {
+        HookTask::Stop(StopOptions { is_planned: !worker.is_in_haste(), defaults: worker.stop_defaults() })
+    } else {
+        HookTask::Event
     }
 }
 

@@ -108,12 +108,11 @@ fn a_part_that_hangs_is_ended_although_agents_set_their_own_limits() {
     let script = dir.path().join("script");
     fs::write(&script, "#!/bin/sh\nsleep 600\n").unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let stop = serde_json::json!({ "defaults": { "least_for_agent": { "secs": 1, "nanos": 0 } } });
+    let request = serde_json::json!({ "parts": [{ "Exec": script }], "task": { "Stop": stop } }).to_string();
     let mut command = Command::new(hastmon());
-    command.arg0("hastmon parts").args(["stop", "res"]).process_group(0).envs([
-        ("HASTMON_PARTS", format!(r#"[{{"Exec":"{}"}}]"#, script.display()).as_str()),
-        ("HASTMON_STOP_OPTIONS", r#"{"defaults":{"least_for_agent":{"secs":1,"nanos":0}}}"#),
-        ("HASTMON_TIMEOUT", "1"),
-    ]);
+    command.arg0("hastmon parts").args(["stop", "res"]).process_group(0);
+    command.envs([("HASTMON_PARTS", request.as_str()), ("HASTMON_TIMEOUT", "1")]);
     // This returns only when the script has closed the output, too.
     let output = run(&mut command);
     assert!(output.code != 0 && output.stdout.contains("have not stopped within"), "{output:?}");

@@ -258,10 +258,11 @@ fn no_message_about_a_file_system_shows_its_password() {
         assert!(output.stdout.contains("password=********") && !format!("{output:?}").contains("hunter"), "{output:?}");
     }
     // The process that starts the parts prints what the daemon logs.
-    let parts = format!(r#"[{{"Filesystem":{{"device":"{dir}/gone,password=hunter2","directory":"{dir}"}}}}]"#);
+    let request =
+        format!(r#"{{"parts":[{{"Filesystem":{{"device":"{dir}/gone,password=hunter2","directory":"{dir}"}}}}]}}"#);
     let mut start = Command::new(hastmon());
     let output =
-        run(start.arg0("hastmon parts").env(hastmon_sys::program::PARTS_VARIABLE, parts).args(["start", "masked"]));
+        run(start.arg0("hastmon parts").env(hastmon_sys::program::PARTS_VARIABLE, request).args(["start", "masked"]));
     assert!(output.code == 1 && output.stdout.contains("gone,password=********"), "{output:?}");
     assert!(!format!("{output:?}").contains("hunter"), "{output:?}");
 }

@@ -35,7 +35,7 @@ impl Program {
     }
 
     fn call_on(&self, node: &str, event: &str) -> Output {
-        let parts = serde_json::json!([{ "Process": self.args }]).to_string();
+        let request = serde_json::json!({ "parts": [{ "Process": self.args }] }).to_string();
         let mut command = Command::new(if self.has_groups { hastmon() } else { "unshare".into() });
         if self.has_groups {
             command.arg0("hastmon parts");
@@ -45,7 +45,7 @@ impl Program {
         }
         command
             .args([event, &self.name])
-            .env("HASTMON_PARTS", parts)
+            .env("HASTMON_PARTS", request)
             .env("HASTMON_NODE", node)
             .env("HASTMON_TIMEOUT", "5");
         run(&mut command)

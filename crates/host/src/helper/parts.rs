@@ -1,11 +1,12 @@
 //! The helper process that applies a hook to the parts of a resource. It takes the place of a user's script, with the
 //! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
-pub mod addresses;
+mod addresses;
 pub mod check;
 mod options;
 mod order;
-pub mod restart;
+mod request;
+mod restart;
 pub mod scripts;
 mod stopping;
 
@@ -34,6 +35,8 @@ use hastmon_part::{PARTS_VARIABLE, Part as _, PartState};
 use sha2::{Digest as _, Sha256};
 
 pub use self::options::has_many_addresses;
+use self::request::HookRequest;
+pub use self::request::HookTask;
 pub use self::stopping::StopOptions;
 use crate::os::{process::self_program, title};
 use crate::plugin_of;
@@ -73,14 +76,14 @@ const ROLE: &str = "role";
 /// The exit code of `status` if the resource runs only in part, or its state is unknown.
 const STATUS_UNKNOWN: u8 = 2;
 
-/// The command that takes the place of a script. The caller appends the event and its arguments. The parts are passed
-/// in the environment, because they may contain secrets and ps(1) shows arguments.
+/// The command that takes the place of a script. The caller appends the event and its arguments.
 ///
 /// # Errors
 /// Fails if this program's executable cannot be found.
-pub fn command(parts: &[Part]) -> io::Result<Command> {
+pub fn command(parts: &[Part], task: HookTask) -> io::Result<Command> {
+    let request = HookRequest { parts: parts.to_vec(), task };
     let mut command = Command::new(self_program()?);
-    command.arg0(TITLE).env(PARTS_VARIABLE, serde_json::to_string(parts)?);
+    command.arg0(TITLE).envs([request.encode()?]);
     Ok(command)
 }
 
@@ -107,8 +110,8 @@ pub fn main() -> ExitCode {
         eprintln!("hastmon: {}", if event == LAUNCH { process::launch(args) } else { scripts::enter(args) });
         return ExitCode::from(NOT_LAUNCHED);
     }
-    let parts = std::env::var(PARTS_VARIABLE).ok().and_then(|text| serde_json::from_str::<Vec<Part>>(&text).ok());
-    let (Some(event), Some(parts)) = (args.next(), parts) else {
+    let request = HookRequest::decode(&|name| std::env::var(name).ok());
+    let (Some(event), Some(HookRequest { parts, task })) = (args.next(), request) else {
         eprintln!("this is an internal process of hastmon; do not start it by hand");
         return ExitCode::from(crate::os::sysexits::USAGE);
     };
@@ -117,42 +120,55 @@ pub fn main() -> ExitCode {
         lacking_space(&args).for_each(|resource| println!("{resource}"));
         return ExitCode::SUCCESS;
     }
-    if event == left_behind::OP {
+    if let HookTask::Inventory(order) = &task {
         let (resource, local_paths) = args.split_at(args.len().min(1));
         let footprint = footprint(&parts, &std::env::var(NODE).unwrap_or_default(), &resource.concat());
-        let order = serde_json::from_str(&std::env::var(left_behind::ORDER_VARIABLE).unwrap_or_default());
-        let inventory = left_behind::Inventory::of(&footprint, &parts, local_paths, &order.unwrap_or_default());
+        let inventory = left_behind::Inventory::of(&footprint, &parts, local_paths, order);
         return ExitCode::from(u8::from(serde_json::to_writer(io::stdout(), &inventory).is_err()));
     }
-    let limit = time_limit();
     let mark = DetachMark::new(args.first().map_or("", String::as_str), &std::env::var(NODE).unwrap_or_default());
     if event == CHECK {
         return check::run(&parts, &args, &mark);
     }
     let parts = managed(&parts, &mark);
-    if let Some(why) = mark.obstacle().filter(|_| event == Hook::Start.name()) {
+    if event == Hook::Start.name()
+        && let Some(why) = mark.obstacle()
+    {
         println!("{why}");
         return ExitCode::FAILURE;
     }
-    let restart = restart::requested().filter(|_| event == Hook::Start.name());
-    let options = StopOptions::from_environment();
-    let options = StopOptions { is_planned: options.is_planned || restart.is_some(), ..options };
-    match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &args, options) {
-        Ok(named) => {
-            if let Some(restart) = restart {
-                let failure = restart::run(restart, &named, limit).err();
-                failure.iter().for_each(|why| println!("{}", without_secrets(&parts, why)));
-                return ExitCode::from(u8::from(failure.is_some()));
-            }
-            let named = order::arrange(&event, &parts, options::merge_addresses(&parts, named));
-            let role = args.last().map(String::as_str).filter(|_| event == ROLE);
-            ExitCode::from(act(&event, (&parts, &named), role, limit * TIMEOUT_PERCENT / 100, options))
-        }
+    ExitCode::from(carry_out(task, &event, &parts, &args))
+}
+
+/// Builds the parts and carries out the task. Returns an exit code as a script would.
+fn carry_out(task: HookTask, event: &str, parts: &[Part], args: &[String]) -> u8 {
+    let limit = time_limit();
+    let within = limit * TIMEOUT_PERCENT / 100;
+    let stop = match &task {
+        HookTask::Stop(options) => Some(*options),
+        HookTask::RestartParts(_) => Some(StopOptions { is_planned: true, ..StopOptions::default() }),
+        _ => None,
+    };
+    let named = match named_with(parts, &std::env::var(NODE).unwrap_or_default(), args, stop.unwrap_or_default()) {
+        Ok(named) => named,
         Err(why) => {
-            println!("{}", without_secrets(&parts, &why));
-            ExitCode::from(STATUS_UNKNOWN)
+            println!("{}", without_secrets(parts, &why));
+            return STATUS_UNKNOWN;
         }
+    };
+    let result = match task {
+        HookTask::RestartParts(restart) => restart::run(restart, &named, limit),
+        HookTask::ChangeParts(change) => addresses::change(&change, parts, within),
+        _ => {
+            let named = order::arrange(event, parts, options::merge_addresses(parts, named));
+            let role = if event == ROLE { args.last().map(String::as_str) } else { None };
+            return act(event, (parts, &named), role, within, stop);
+        }
+    };
+    if let Err(why) = &result {
+        println!("{}", without_secrets(parts, why));
     }
+    u8::from(result.is_err())
 }
 
 fn time_limit() -> Duration {
@@ -394,12 +410,11 @@ fn act(
     (written, parts): (&[Part], &[Named]),
     role: Option<&str>,
     within: Duration,
-    options: StopOptions,
+    options: Option<StopOptions>,
 ) -> u8 {
     let print = |line: &String| println!("{}", without_secrets(written, line));
     let failed: Vec<String> = if event == Hook::Start.name() {
-        let changed = addresses::requested().map(|change| addresses::change(&change, written, within));
-        changed.unwrap_or_else(|| sequence::start(parts, within)).err().into_iter().collect()
+        sequence::start(parts, within).err().into_iter().collect()
     } else if event == Hook::Stop.name() {
         stopping::stop(parts, within, options).err().unwrap_or_default()
     } else if event == Hook::Kill.name() {
@@ -480,8 +495,7 @@ mod tests {
             journal: Journal::default(),
             is_optional: false,
         }];
-        let touches =
-            |role: Role| act(ROLE, (&[], &parts), Some(role.as_str()), DEFAULT_TIMEOUT, StopOptions::default()) != 0;
+        let touches = |role: Role| act(ROLE, (&[], &parts), Some(role.as_str()), DEFAULT_TIMEOUT, None) != 0;
         assert_eq!([Role::Witness, Role::Init, Role::Secondary, Role::Primary].map(touches), [false, true, true, true]);
     }
 

@@ -5,19 +5,6 @@ use std::time::Duration;
 use hastmon_core::config::{AddressChange, Part};
 use hastmon_part::sequence::{self, Named};
 
-/// The environment variable with the [`AddressChange`].
-const VARIABLE: &str = "HASTMON_ADDRESS_CHANGE";
-
-/// The name and value of the environment variable.
-pub fn variable(change: &AddressChange) -> (&'static str, String) {
-    (VARIABLE, serde_json::to_string(change).unwrap_or_default())
-}
-
-/// The change that the worker has requested from this process, if any.
-pub(super) fn requested() -> Option<AddressChange> {
-    serde_json::from_str(&std::env::var(VARIABLE).ok()?).ok()
-}
-
 /// Carries out the change. `all` are the parts of the resource.
 pub(super) fn change(change: &AddressChange, all: &[Part], within: Duration) -> Result<(), String> {
     let node = std::env::var(super::NODE).unwrap_or_default();

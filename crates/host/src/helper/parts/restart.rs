@@ -5,19 +5,6 @@ use std::time::Duration;
 use hastmon_core::worker::PartRestart;
 use hastmon_part::sequence::{self, Named};
 
-/// The environment variable with the [`PartRestart`].
-const VARIABLE: &str = "HASTMON_PART_RESTART";
-
-/// The name and value of the environment variable.
-pub fn variable(restart: &PartRestart) -> (&'static str, String) {
-    (VARIABLE, serde_json::to_string(restart).unwrap_or_default())
-}
-
-/// The restart that the worker has requested from this process, if any.
-pub(super) fn requested() -> Option<PartRestart> {
-    serde_json::from_str(&std::env::var(VARIABLE).ok()?).ok()
-}
-
 /// Carries out the restart. `all` are the parts of the resource.
 pub(super) fn run(
     PartRestart { parts, stop_timeout }: PartRestart,

@@ -9,8 +9,6 @@ use hastmon_part::sequence::{self, Named};
 use rustix::process::{Signal, kill_current_process_group};
 use serde::{Deserialize, Serialize};
 
-/// The environment variable with the [`StopOptions`] of a call.
-const VARIABLE: &str = "HASTMON_STOP_OPTIONS";
 /// Time beyond the limits of all parts, in which a part can still report why it failed.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
@@ -24,23 +22,11 @@ pub struct StopOptions {
     pub defaults: StopDefaults,
 }
 
-impl StopOptions {
-    /// The name and value of the environment variable.
-    pub fn variable(self) -> (&'static str, String) {
-        (VARIABLE, serde_json::to_string(&self).unwrap_or_default())
-    }
-
-    /// The options of this process. Only workers pass any.
-    pub(super) fn from_environment() -> Self {
-        std::env::var(VARIABLE).ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
-    }
-}
-
 /// Stops all parts, which share `within`. If agents set their own limits, each other part gets `within` for itself.
-pub(super) fn stop(parts: &[Named], within: Duration, options: StopOptions) -> Result<(), Vec<String>> {
-    let Some(least) = options.defaults.least_for_agent else {
-        // A stop without options is a test run.
-        let is_urgent = !options.is_planned && std::env::var_os(VARIABLE).is_some();
+/// A stop without options is a test run.
+pub(super) fn stop(parts: &[Named], within: Duration, options: Option<StopOptions>) -> Result<(), Vec<String>> {
+    let Some(least) = options.and_then(|options| options.defaults.least_for_agent) else {
+        let is_urgent = options.is_some_and(|options| !options.is_planned);
         return end(parts, within, if is_urgent { Ending::Urgent } else { Ending::Planned });
     };
     let limit = |named: &Named| named.part.advised_stop().map_or(within, |advised| advised.max(least));
