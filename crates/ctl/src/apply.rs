@@ -39,28 +39,67 @@ use super::setup::key::KeyFile;
 use super::unlogged;
 use crate::cli::{ApplyArgs, CtlArgs};
 
-/// Set by `setup --deploy`, which must first tell the standbys of a new resource to give up their files, and then waits itself.
-pub(crate) const DEPLOY_VARIABLE: &str = "HASTMON_DEPLOY";
 const AT_ONCE: &str = "warning: with --at-once, all servers restart together, and a change that fails is not undone\n";
 const ALREADY_UNDONE: &str =
     "the last apply has been undone already, and the configuration from before it is in effect";
 const DRY_RUN: &str = "This was a dry run: nothing was changed.\n";
 
+/// The choices that only `setup --deploy` can make.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct DeployOptions {
+    /// Do not wait for added resources. Their standbys must first give up their files, and `setup` then waits itself.
+    pub(crate) skips_wait_for_added: bool,
+    /// A rollback gives an adopted service back even to a host that does not run it now, because it has never worked.
+    pub(crate) always_gives_back: bool,
+}
+
+/// How an `apply` has ended. The details are printed already.
+#[derive(Clone, Copy)]
+pub(crate) enum Applied {
+    /// All nodes have the configuration, or have accepted it in a dry run.
+    Everywhere,
+    /// The same, but some nodes were not reached.
+    Partly,
+    /// The configuration was refused, and nothing was changed.
+    Refused,
+    /// The operator has not agreed.
+    Declined,
+    /// The change has failed, or an added resource does not work.
+    Failed,
+}
+
+impl Applied {
+    const fn exit_code(self) -> u8 {
+        match self {
+            Self::Everywhere => sysexits::OK,
+            Self::Partly => sysexits::TEMPFAIL,
+            Self::Refused => sysexits::CONFIG,
+            Self::Declined => sysexits::USAGE,
+            Self::Failed => sysexits::REFUSED,
+        }
+    }
+}
+
 /// Runs `hastmonctl reload --dry-run`.
 pub(super) fn preview_reload(args: &CtlArgs) -> Result<u8, ControlError> {
     match checked(call(&control_in_use(args)?, None, &request(Step::Validate { salt: 0 }, None), TIMEOUT)?) {
         Ok(reply) => done(&(summary::text(&[("this node", json_of(&reply)?)].into(), true) + DRY_RUN)),
-        Err(why) => Ok(refuse(&[why.to_string()])),
+        Err(why) => Ok(refuse(&[why.to_string()]).exit_code()),
     }
 }
 
 /// Runs `hastmonctl apply`.
 pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlError> {
-    let source = ConfigSource::new(&args.common)?;
     if options.make_key {
-        let key = KeyFile::beside(source.path())?;
+        let key = KeyFile::beside(ConfigSource::new(&args.common)?.path())?;
         return key.write().and_then(|()| done(&key.line()));
     }
+    run(args, options, DeployOptions::default()).map(Applied::exit_code)
+}
+
+/// Validates the configuration on all nodes, shows its effects, and puts it into effect.
+pub(crate) fn run(args: &CtlArgs, options: &ApplyArgs, deploy: DeployOptions) -> Result<Applied, ControlError> {
+    let source = ConfigSource::new(&args.common)?;
     let (config, files) = load(args, options.rollback)?;
     let control = control_in_use(args)?;
     let nodes = match guards::keys(source.path(), &config) {
@@ -98,7 +137,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         Ok(moves) => moves + "If a healthy resource fails or the nodes lose contact, the change is undone.\n",
         Err(why) => return refuse_change(options, &found, &[why]),
     };
-    let give_back = GiveBack::plan(options, reports, absent);
+    let give_back = GiveBack::plan(options, deploy.always_gives_back, reports, absent);
     let effects = summary::text(reports, options.restart.is_empty()) + &give_back.notes;
     let text = effects + &method + &notes(&config, &nodes, reports, absent);
     print(&if options.json { summary::json(reports, absent, Outcome::Changes(&text)) } else { text })?;
@@ -109,7 +148,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         return print(if options.json { "" } else { DRY_RUN }).map(|()| report_absent(absent));
     }
     if !options.yes && !confirm("", "you want these changes", &format!("apply this on {reached}"))? {
-        return Ok(sysexits::USAGE);
+        return Ok(Applied::Declined);
     }
     let (_lock, added) = (lock(&control)?, trial.added(&standings));
     let apply = Apply::new(nodes.me, &plan, reports, options.rollback);
@@ -117,19 +156,15 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let changes_nodes = reports.values().any(|report| report.preview.nodes.len() != nodes.names().len());
     if let Err(why) = commit::run(apply, &nodes, &plan.order, &files, changes_nodes) {
         log_sink::report(&format!("{why}{}", saved_edits(&control, &files).unwrap_or_default()));
-        return Ok(sysexits::REFUSED);
+        return Ok(Applied::Failed);
     }
     print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
     give_back.run(&nodes, &plan.order)?;
     // A first start may need the nodes that are absent.
     let works = !absent.is_empty()
-        || is_deployment()
+        || deploy.skips_wait_for_added
         || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
-    Ok(if works { report_absent(absent) } else { sysexits::REFUSED })
-}
-
-fn is_deployment() -> bool {
-    std::env::var_os(DEPLOY_VARIABLE).is_some()
+    Ok(if works { report_absent(absent) } else { Applied::Failed })
 }
 
 /// Waits for the resources that the change has added, and reports each. Returns whether all of them work.
@@ -236,24 +271,24 @@ fn saved_edits(control: &Path, files: &Snapshot) -> Option<String> {
     is_saved.then(|| format!("\nYour edited files are saved in {}", path.display()))
 }
 
-fn refuse_change(options: &ApplyArgs, found: &Validation<'_>, faults: &[String]) -> Result<u8, ControlError> {
+fn refuse_change(options: &ApplyArgs, found: &Validation<'_>, faults: &[String]) -> Result<Applied, ControlError> {
     if options.json {
         print(&summary::json(&found.reports, &found.absent, Outcome::Refused(faults)))?;
     }
     Ok(refuse(faults))
 }
 
-fn refuse(faults: &[String]) -> u8 {
+fn refuse(faults: &[String]) -> Applied {
     log_sink::report(&format!("{}\nNothing was changed.", faults.join("\n").trim_end()));
-    sysexits::CONFIG
+    Applied::Refused
 }
 
-/// Names the nodes that were not reached, and returns the exit code.
-fn report_absent(absent: &[&str]) -> u8 {
+/// Names the nodes that were not reached.
+fn report_absent(absent: &[&str]) -> Applied {
     for node in absent {
         log::warn!("{node} was not reached and may be out of date. When it is back, run hastmonctl apply here again");
     }
-    if absent.is_empty() { sysexits::OK } else { sysexits::TEMPFAIL }
+    if absent.is_empty() { Applied::Everywhere } else { Applied::Partly }
 }
 
 /// Excludes other runs on this node until the file is closed.

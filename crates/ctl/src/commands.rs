@@ -90,7 +90,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Dump { short: true, output } => shorten_file(args, output.as_deref()),
         CtlCommand::Dump { .. } => done(&ConfigSource::new(&args.common)?.load()?.dump()),
         CtlCommand::Setup(wanted) if wanted.deploy.is_wanted => deploy::deploy(&args.common, *wanted.clone()),
-        CtlCommand::DeployStep => deploy::step::deploy_step(),
+        CtlCommand::DeployStep => deploy::step::deploy_step(args),
         CtlCommand::Setup(wanted) => {
             let (text, has_errors) = crate::setup::setup(&args.common, *wanted.clone())?;
             print(&text)?;

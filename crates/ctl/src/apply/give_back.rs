@@ -28,9 +28,9 @@ pub(super) struct GiveBack {
 }
 
 impl GiveBack {
-    /// A service returns only to a node that runs it now, because any other may have old data. One that `setup`
-    /// has just added, and that has never worked, returns to its host in any case.
-    pub(super) fn plan(options: &ApplyArgs, reports: &BTreeMap<&str, Report>, absent: &[&str]) -> Self {
+    /// A service returns only to a node that runs it now, because any other may have old data. With `always`, it
+    /// returns to its host in any case.
+    pub(super) fn plan(options: &ApplyArgs, always: bool, reports: &BTreeMap<&str, Report>, absent: &[&str]) -> Self {
         let mut plan = Self::default();
         if !options.rollback {
             return plan;
@@ -41,9 +41,7 @@ impl GiveBack {
                 let (effect, parts) = (report.preview.effects.get(name), printable::line(parts));
                 let remedy = if options.at_once || !absent.is_empty() {
                     "roll back while all nodes answer, and without --at-once".to_owned()
-                } else if super::is_deployment()
-                    || matches!(effect, Some(Effect::Stopped | Effect::Restarted | Effect::Readdressed))
-                {
+                } else if always || matches!(effect, Some(Effect::Stopped | Effect::Restarted | Effect::Readdressed)) {
                     notes.insert(name, format!("{name}: {parts} will then run on {node} without hastmon, as before\n"));
                     plan.services.push((node.to_string(), name.clone(), parts));
                     continue;

@@ -1,6 +1,7 @@
 //! `hastmonctl deploy-step`: carries out one request of `setup --deploy` on this host, as root. Each can be repeated.
 
-use std::io;
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -16,10 +17,11 @@ use hastmon_host::config_file::install::{self, Installation};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError, secret_file, text_file};
 use hastmon_host::helper::parts::named;
-use hastmon_host::os::{clock, sysexits};
+use hastmon_host::os::clock;
 use hastmon_host::plugin_of;
 use hastmon_part::adoption;
 use hastmon_sys::files::{Replace, replace_file};
+use rustix::stdio::dup2_stdout;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -27,6 +29,8 @@ use super::examine::{examine, is_installed, parts};
 use super::protocol::{Outcome, Reply, Request, Step, Stored, VERSION};
 use super::ssh::INSTALLED;
 use super::steadiness::{Look, Steadiness};
+use crate::apply::{Applied, DeployOptions};
+use crate::cli::{ApplyArgs, CtlArgs};
 use crate::client::{self, ControlError, done};
 use crate::left_behind::{Search, compare_hosts};
 use crate::waiting::progress::Work;
@@ -40,16 +44,16 @@ const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// A service that has had its primary for this many seconds need not prove again that it stays up.
 const ESTABLISHED_SECONDS: f64 = 120.0;
 
-pub(crate) fn deploy_step() -> Result<u8, ControlError> {
+pub(crate) fn deploy_step(args: &CtlArgs) -> Result<u8, ControlError> {
     let mut line = Zeroizing::new(String::new());
     io::stdin().read_line(&mut line)?;
     // The parser's message could quote a secret.
     let request = serde_json::from_str(&line).map_err(|_| "the request is not of setup --deploy".to_string());
-    let reply = Reply { version: VERSION.to_string(), result: request.and_then(carry_out) };
+    let reply = Reply { version: VERSION.to_string(), result: request.and_then(|request| carry_out(args, request)) };
     done(&Zeroizing::new(format!("\n{}\n", serde_json::to_string(&reply).map_err(io::Error::other)?)))
 }
 
-fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
+fn carry_out(args: &CtlArgs, Request { node, step }: Request) -> Result<Value, String> {
     Ok(match step {
         Step::Read => json!(read(&source(&node, None)?)?),
         Step::Examine(files) => {
@@ -69,8 +73,8 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         }
         Step::SetAside { files, directories } => json!(Target::new(&node, &files)?.set_aside(&directories)?),
         Step::Forget { files, was_new } => json!(Target::new(&node, &files)?.forget(was_new)?),
-        Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
-        Step::RollBack { has_database } => json!(roll_back(has_database)?),
+        Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(args, off)?),
+        Step::RollBack { has_database } => json!(roll_back(args, has_database)?),
         Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
         Step::Await(limit) => {
@@ -215,32 +219,43 @@ impl Target {
         renamed.map_err(|error| format!("cannot rename {}: {error}", path.display()))
     }
 
-    fn apply(&self, off: &[String]) -> Result<(), String> {
+    fn apply(&self, args: &CtlArgs, host_is_off: Vec<String>) -> Result<(), String> {
         self.back_up()?;
         let previous = self.write(&self.files)?;
-        let statements = off.iter().map(|node| format!("--host-is-off={node}"));
-        let mut command = Command::new(INSTALLED);
-        command.args(["apply", "--yes"]).args(statements).env(crate::apply::DEPLOY_VARIABLE, "1");
-        let status = command.stdout(io::stderr()).status();
-        match status.map_err(|error| format!("cannot run {INSTALLED}: {error}"))?.code() {
-            Some(0) => Ok(()),
-            // A refused file must not take effect at the next restart.
-            Some(code) if code == i32::from(sysexits::CONFIG) => {
-                self.write(&previous).and(Err("apply was refused".into()))
-            }
-            _ => Err("apply has failed".to_string()),
+        let options = ApplyArgs { yes: true, host_is_off, ..ApplyArgs::default() };
+        let deploy = DeployOptions { skips_wait_for_added: true, always_gives_back: false };
+        // A refused file must not take effect at the next restart.
+        match run_apply(args, &options, deploy) {
+            Ok(Applied::Everywhere) => Ok(()),
+            Ok(Applied::Partly) => Err("apply has not reached all nodes".into()),
+            Ok(Applied::Declined | Applied::Failed) => Err("apply has failed".into()),
+            Ok(Applied::Refused) => self.write(&previous).and(Err("apply was refused".into())),
+            Err(ControlError::Load(error)) => self.write(&previous).and(Err(describe(error))),
+            Err(error) => Err(format!("apply has failed: {error}")),
         }
     }
 }
 
-fn roll_back(has_database: bool) -> Result<(), String> {
-    let mut command = Command::new(INSTALLED);
-    command.args(["apply", "--rollback", "--yes"]).stdout(io::stderr());
-    if !has_database {
-        command.env(crate::apply::DEPLOY_VARIABLE, "1");
+fn roll_back(args: &CtlArgs, has_database: bool) -> Result<(), String> {
+    let options = ApplyArgs { yes: true, rollback: true, ..ApplyArgs::default() };
+    let deploy = DeployOptions { skips_wait_for_added: !has_database, always_gives_back: !has_database };
+    match run_apply(args, &options, deploy) {
+        Ok(Applied::Everywhere) => Ok(()),
+        Ok(Applied::Partly) => Err("the rollback has not reached all nodes".into()),
+        Ok(Applied::Refused | Applied::Declined | Applied::Failed) => Err("the rollback has failed".into()),
+        Err(ControlError::Load(error)) => Err(format!("the rollback has failed: {}", describe(error))),
+        Err(error) => Err(format!("the rollback has failed: {error}")),
     }
-    let status = command.status().map_err(|error| format!("cannot run {INSTALLED}: {error}"))?;
-    if status.success() { Ok(()) } else { Err("the rollback has failed".to_owned()) }
+}
+
+/// Runs `apply` with its output on the standard error, which the operator sees. The standard output carries the reply.
+fn run_apply(args: &CtlArgs, options: &ApplyArgs, deploy: DeployOptions) -> Result<Applied, ControlError> {
+    let reply = io::stdout().as_fd().try_clone_to_owned()?;
+    dup2_stdout(io::stderr()).map_err(io::Error::from)?;
+    let applied = crate::apply::run(args, options, deploy);
+    let _ = io::stdout().flush();
+    dup2_stdout(reply).map_err(io::Error::from)?;
+    applied
 }
 
 fn yield_files(node: &str, resource: &str) -> Result<(), String> {
