@@ -1,4 +1,4 @@
-//! Pins the files and the messages of 9f09a7a0. An unreadable file counts as missing, so a renamed field would silently
+//! Pins the files and the messages of 9f09a7a0. A missing field gets its default, so a renamed one would silently
 //! let a node start another version of an image.
 
 use std::fs;

@@ -2,7 +2,8 @@
 //! allows a start only if they are the recorded ones or an operator has ordered it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 use hastmon_part::names::{resource_directory, run_directory};
 use hastmon_sys::files::{self, Replace};
@@ -35,12 +36,30 @@ fn path(resource: &str) -> PathBuf {
 }
 
 impl Plan {
-    /// The plan of a resource.
-    #[must_use]
-    pub fn read(resource: &str) -> Self {
-        files::read(&path(resource)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    /// The plan of a resource, which is empty if there is no file. Only a start may depend on it.
+    ///
+    /// # Errors
+    /// If the file cannot be read or parsed. The names of the images may refer to other versions than it had.
+    pub fn read(resource: &str) -> Result<Self, String> {
+        Self::read_file(&path(resource))
     }
 
+    fn read_file(path: &Path) -> Result<Self, String> {
+        let plan = match files::read(path) {
+            Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error.to_string()),
+        };
+        plan.map_err(|why| {
+            format!(
+                "cannot read the image versions in {}: {why}. hastmon writes this file again within a minute; if the \
+                 error stays, remove it",
+                path.display()
+            )
+        })
+    }
+
+    /// Compares with the file itself, so that each look of the helper repairs a damaged one.
     pub(super) fn write(&self, resource: &str) -> Result<(), String> {
         let (path, text) = (path(resource), serde_json::to_string(self).map_err(|error| error.to_string())?);
         let written = files::update_file(&path, &text, Replace::UNSYNCED);
@@ -109,5 +128,39 @@ impl Plan {
             }
         }
         Ok(!own.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn missing_file_is_no_plan() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["images.json", "resource-web/images.json"] {
+            assert_eq!(Plan::read_file(&directory.path().join(name)), Ok(Plan::default()));
+        }
+    }
+
+    #[test]
+    fn unreadable_file_is_an_error_that_names_it_and_the_remedy() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("images.json");
+        let assert_refused = || {
+            let why = Plan::read_file(&file).unwrap_err();
+            assert!(why.contains(file.to_str().unwrap()) && why.ends_with("remove it"), "{why}");
+        };
+        for text in ["", r#"{"versions":{"shop/web":"1"#, r#"{"versions":1}"#] {
+            fs::write(&file, text).unwrap();
+            assert_refused();
+        }
+        fs::write(&file, r#"{"versions":{"shop/web":"1a"}}"#).unwrap();
+        assert!(!Plan::read_file(&file).unwrap().is_empty());
+        fs::remove_file(&file).unwrap();
+        fs::create_dir(&file).unwrap();
+        assert_refused();
     }
 }

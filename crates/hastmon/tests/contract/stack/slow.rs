@@ -135,6 +135,35 @@ fn crash_after_a_pull_starts_the_same_version() {
 }
 
 #[test]
+fn unreadable_plan_starts_nothing_and_is_written_again() {
+    const PLAN: &str = "/run/hastmon/resource-stack/images.json";
+    const REQUEST: &str = concat!(
+        r#"HASTMON_PARTS={"parts":[{"Compose":"#,
+        r#"{"directory":"/var/lib/stack","engine":"Docker","optional":[],"keeps_unhealthy":false}}]}"#
+    );
+    let Some(mut cluster) = create() else { return };
+    // No daemon runs yet, so nothing repairs the file before the hooks read it.
+    let a = cluster.site.machine("a");
+    a.shell("mkdir -p /run/hastmon/resource-stack");
+    a.save(PLAN, "{");
+    let hook = |event: &str| {
+        let call = format!("exec -a 'hastmon parts' hastmon {event} stack");
+        a.output(&["env", REQUEST, "HASTMON_NODE=a", "HASTMON_TIMEOUT=60", "bash", "-c", call.as_str()])
+    };
+    let start = hook("start");
+    assert!(start.code == 1 && start.stdout.contains(PLAN) && !runs(a), "{start:?}");
+    assert_eq!(["status", "stop", "kill"].map(|event| hook(event).code), [1, 0, 0]);
+
+    // The helper repairs the file at its start, and also when its plan has not changed.
+    launch(&mut cluster);
+    for node in cluster.site.nodes() {
+        node.save(PLAN, "{");
+    }
+    eventually("the plans are whole", || cluster.site.nodes().all(|node| node.read(PLAN).contains("stack/web")));
+    cluster.wait_until_healthy();
+}
+
+#[test]
 fn blackout_after_a_pull_starts_the_same_version() {
     let Some(mut cluster) = create() else { return };
     let (primary, _) = launch(&mut cluster);

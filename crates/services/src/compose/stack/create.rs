@@ -49,7 +49,7 @@ impl Stack {
     /// Creates the missing containers, and replaces outdated ones unless the stack has been started. They are on record and
     /// have no restart policy afterwards. `held` are the services that somebody has stopped.
     pub(super) fn create(&self, before: &[Container], held: &[String]) -> Result<(), String> {
-        let (model, plan) = (self.model(before)?, Plan::read(&self.resource));
+        let (model, plan) = (self.model(before)?, Plan::read(&self.resource)?);
         let is_repair = self.record.has(Fact::Services) || before.iter().any(Container::is_alive);
         let services: Vec<&Service> = model.services.iter().filter(|it| !self.is_skipped(&plan, it)).collect();
         let wanted: Vec<&Service> = services.iter().copied().filter(|it| !held.contains(&it.name)).collect();

@@ -42,7 +42,7 @@ impl Systemd {
     /// Prepares the images, and returns the command that starts the family with them. A unit that would fetch another
     /// image is left out, and the other requirements are started here.
     pub(super) fn start_command(&self, family: &UnitFamily) -> Result<&'static [&'static str], String> {
-        let plan = Plan::read(&self.resource);
+        let plan = Plan::read(&self.resource)?;
         if plan.is_empty() || !images::assign_names(family, &plan, &self.path, now() + ENGINE_TIMEOUT)? {
             return Ok(&["start"]);
         }
