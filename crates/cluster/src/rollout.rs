@@ -123,6 +123,15 @@ mod tests {
     }
 
     #[test]
+    fn replaced_primary_must_be_off_unless_it_answers_at_its_new_address() {
+        let b = Preview { replaced_primaries: [("web".into(), ["a".into()].into())].into(), ..standby() };
+        let a = Preview { is_primary: true, ..standby() };
+        assert_eq!(replacement_faults(&[("b", &b)].into(), &[]).len(), 1);
+        assert!(replacement_faults(&[("b", &b)].into(), &["a".into()]).is_empty());
+        assert!(replacement_faults(&[("a", &a), ("b", &b)].into(), &[]).is_empty());
+    }
+
+    #[test]
     fn a_node_may_be_absent_unless_it_is_new_or_runs_a_removed_resource() {
         let (a, w) = (standby(), Preview { removed_from: [("web".into(), "b".into())].into(), ..standby() });
         assert!(plan("a", &[("a", &a), ("w", &a)].into(), &["b"]).is_ok());

@@ -3,6 +3,7 @@
 pub mod apart;
 pub mod certificate;
 pub mod golden;
+pub mod packages;
 pub mod ports;
 pub mod releases;
 pub mod user_directory;

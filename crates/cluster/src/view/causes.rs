@@ -190,7 +190,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    pub(in crate::cluster) fn finding(level: Severity, relation: Relation, resource: &str, text: &str) -> Cause {
+    pub(in crate::view) fn finding(level: Severity, relation: Relation, resource: &str, text: &str) -> Cause {
         let finding = Finding { relation, ..Finding::new(CauseName::Unnamed, level == Critical, text.to_owned()) };
         Cause::of(&finding, Some(resource), None)
     }

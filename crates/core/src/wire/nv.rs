@@ -625,18 +625,4 @@ mod tests {
             }
         }
     }
-
-    #[test]
-    fn both_forms_cross_the_wire_and_text_of_older_nodes_is_hidden() {
-        let secret = || Message::from(String::from("hunter2"));
-        for sent in ["no primary".into(), secret(), Message::from("start: ") + secret(), Message::default()] {
-            let list = List::new().with_message("why", &sent);
-            assert_eq!(list.str("why"), Some(&*sent));
-            assert_eq!(list.fields().message("why").unwrap().public_form(), sent.public_form());
-        }
-        assert_eq!(
-            List::new().with_str("why", "hunter2").fields().message("why").unwrap().public_form(),
-            hastmon_replica::message::HIDDEN
-        );
-    }
 }

@@ -11,7 +11,7 @@ use hastmon_host::cli::DEFAULT_PIDFILE;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
 use hastmon_part::service_manager::has_systemd;
-use hastmon_services::unit::{self, Claims, Upkeep};
+use hastmon_services::unit::{Claims, Upkeep};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::{LoopEvent, part_checks};

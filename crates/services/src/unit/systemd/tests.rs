@@ -197,8 +197,7 @@ fn restart_job_counts_as_running_for_a_while_but_stop_job_does_not() {
 #[test]
 fn unit_that_a_package_has_stopped_is_awaited_but_a_crashed_one_is_not() {
     let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
-    let (nginx, mut installer) =
-        (nginx(&programs), hastmon_sys::packages::tests::lock(programs.directory(), "unpacked"));
+    let (nginx, mut installer) = (nginx(&programs), hastmon_testing::packages::lock(programs.directory(), "unpacked"));
     let status = |shown: &str, result: &str| {
         programs.put("shown", &format!("{shown}Result={result}\n"));
         nginx.status()
