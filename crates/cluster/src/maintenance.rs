@@ -97,7 +97,7 @@ const fn announced_loss(kind: Maintenance) -> Option<Act> {
 pub fn describe_maintenance(detail: &StatusDetail, name: &str) -> Option<String> {
     match detail.restrictions.maintenance()? {
         (Maintenance::Detach, of) => Some(format!("detached {of}; see: hastmonctl explain {name}")),
-        _ => detail.restrictions.describe_maintenance(name),
+        _ => Some(detail.restrictions.describe_maintenance(name)?.to_string()),
     }
 }
 

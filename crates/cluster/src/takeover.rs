@@ -156,7 +156,7 @@ pub fn why_no_data(detail: &StatusDetail) -> Option<String> {
     let is_damaged = |copy: &&CopyDetail| copy.state == Some(CopyState::Failed) && copy.needs_operator;
     match own().find(|copy| is_damaged(copy) && (copy.has_files || !data.is_disputed)) {
         Some(copy) => {
-            Some(format!("{me} cannot serve its data: {}", copy.summary().map_or("it is damaged", |why| why)))
+            Some(format!("{me} cannot serve its data: {}", copy.summary().as_deref().unwrap_or("it is damaged")))
         }
         None if detail.lacks_data || own().any(|copy| copy.state == Some(CopyState::Empty)) => {
             Some(format!("{me} has no copy of the data"))

@@ -84,6 +84,12 @@ pub struct Cause {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub choice: Vec<Way>,
     pub consequences: Vec<String>,
+    /// Those of the consequences that have a command of their own, such as the one that lets the last of two hosts reboot alone.
+    #[serde(skip)]
+    pub with_remedy: Vec<String>,
+    /// The finding has a command of its own.
+    #[serde(skip)]
+    pub has_remedy: bool,
     /// The text for a headline. `None` if the problem only says that the resource does not run.
     #[serde(skip)]
     pub brief: Option<String>,
@@ -115,6 +121,7 @@ impl Cause {
             choice,
             brief: Some(finding.headline().to_string()),
             relation: finding.relation,
+            has_remedy: finding.remedies.iter().any(|it| !matches!(it, Remedy::Advice(_, None))),
             ..Self::default()
         }
     }

@@ -16,6 +16,7 @@
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use hastmon_replica::Veto;
 use hastmon_replica::message::Message;
 
 use crate::config::Program;
@@ -38,8 +39,8 @@ pub(crate) struct HostFacts {
     pub(crate) parts: Option<Message>,
     /// Set while `parts` is, and the promotion of this node's database would give up writes of an unreachable node.
     pub(crate) lossy_attempt: Option<Message>,
-    /// Set while this node would run the data with other software than the last primary, which only an operator may order.
-    pub(crate) needs_order: Option<Reason<NoFailover>>,
+    /// Why a move to this node would do harm, with the explanation for the operator.
+    pub(crate) veto: Option<(Veto, Message)>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
     pub(crate) network: Option<String>,
     /// A `require` line that this node does not meet.
@@ -158,10 +159,10 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
         // On the last node, `role primary` is the operator's decision to go on with a stale copy.
         return if host.by_operator { Eligibility::LastResort(why) } else { Eligibility::Barred(why) };
     }
-    if let Some(why) = &host.needs_order
-        && !host.by_operator
+    if let Some((veto, why)) = &host.veto
+        && veto.bars(host.by_operator)
     {
-        return Eligibility::Barred(why.clone());
+        return Eligibility::Barred(Reason::new(NoFailover::Vetoed, why.clone()));
     }
     if let Some(why) = &host.lossy_attempt
         && !host.by_operator
@@ -184,11 +185,11 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
 impl Eligibility {
     /// Why the node fails the test.
     pub(crate) fn reason(self) -> Option<Reason<NoFailover>> {
-        self.veto(|| true)
+        self.objection(|| true)
     }
 
     /// Why the node must not become primary now. `has_alternative`: another node runs the resource, or would.
-    pub(crate) fn veto(self, has_alternative: impl FnOnce() -> bool) -> Option<Reason<NoFailover>> {
+    pub(crate) fn objection(self, has_alternative: impl FnOnce() -> bool) -> Option<Reason<NoFailover>> {
         match self {
             Self::Eligible | Self::Pending => None,
             Self::LastResort(why) => has_alternative().then_some(why),

@@ -974,8 +974,8 @@ pub enum Event {
     /// The history can be written again.
     #[error("the history is written again")]
     HistoryBack,
-    /// A standby that answers has not been ready for a while, so a failover to it would not work.
-    #[error("standby {node} is not ready: {why}")]
+    /// A standby that answers has had a problem for a while, so a failover to it might not work.
+    #[error("standby {node} needs attention: {why}")]
     StandbyNotReady {
         /// The standby.
         node: String,

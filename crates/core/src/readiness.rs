@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use hastmon_replica::message::Message;
-use hastmon_replica::public;
+use hastmon_replica::{Veto, public};
 
 use crate::health::ProbeReport;
 use crate::images::LastStart;
@@ -75,10 +75,8 @@ pub enum NoFailover {
     AwaitsMoment,
     /// An administrator has drained the node or stopped the resource.
     Restricted,
-    /// It has another version of a container image. A switchover that names the node is an upgrade, and is allowed.
-    OtherImage,
-    /// Its server sorts text differently from the primary's. A switchover that names the node is allowed too.
-    OtherSorting,
+    /// It has a [veto](Readiness::veto) that a switchover overrides if it names the node.
+    Vetoed,
     /// Any other reason.
     #[default]
     Other,
@@ -89,12 +87,7 @@ impl NoFailover {
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
             Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data | Self::Restricted => true,
-            Self::StartsFailed
-            | Self::FailedBefore
-            | Self::AwaitsMoment
-            | Self::OtherImage
-            | Self::OtherSorting
-            | Self::Other => false,
+            Self::StartsFailed | Self::FailedBefore | Self::AwaitsMoment | Self::Vetoed | Self::Other => false,
         }
     }
 
@@ -112,9 +105,7 @@ impl Kind for NoFailover {
             Self::StartsFailed => ("its starts have failed", " (", ")"),
             Self::FailedBefore => ("its last start has failed", ": ", ""),
             Self::WorkerSilent => ("its worker does not respond", ": ", ""),
-            Self::OtherImage => ("it has another image", ": ", ""),
-            Self::OtherSorting => ("it sorts text differently", ": ", ""),
-            Self::Data | Self::AwaitsMoment | Self::Restricted | Self::Other => ("", "", ""),
+            Self::Data | Self::AwaitsMoment | Self::Restricted | Self::Vetoed | Self::Other => ("", "", ""),
         };
         if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }
     }
@@ -127,6 +118,8 @@ pub struct Readiness {
     pub vote: Option<Reason<NoVote>>,
     /// Why the node would not take over.
     pub takeover: Option<Reason<NoFailover>>,
+    /// The veto against a move to the node, unless `takeover` has a prior reason.
+    pub veto: Option<Veto>,
     /// The only obstacle to a takeover is that it needs the primary's vote, or an earlier failed start. The node does
     /// take over if the primary gives up.
     pub needs_primary: bool,
@@ -232,14 +225,22 @@ pub struct Verdict {
     pub node: String,
     /// Each cause with its remedy. The standby is ready if there is none.
     pub causes: Vec<(Cause, Message)>,
+    /// No cause stops a failover or a planned move to the standby, so they are only warnings.
+    pub allows_moves: bool,
 }
 
 impl Verdict {
     /// The verdict in one line.
     pub fn describe(&self) -> Message {
         match Message::join(self.causes.iter().map(|(_, text)| text.clone())) {
-            Some(causes) => public!("{} is not ready: ", self.node) + causes,
+            Some(causes) => self.summary() + ": " + causes,
             None => public!("{} is ready", self.node),
         }
+    }
+
+    /// The verdict on a standby with any cause, in a few words.
+    pub(crate) fn summary(&self) -> Message {
+        let state = if self.allows_moves { "can take over, with a warning" } else { "is not ready" };
+        public!("{} {state}", self.node)
     }
 }

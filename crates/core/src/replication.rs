@@ -5,11 +5,12 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::finding::with_remedies;
 use hastmon_replica::message::Message;
 use hastmon_replica::public;
 pub use hastmon_replica::{
-    Check, CopyId, CopyState, Discard, DiskFault, Evidence, FailedCheck, Goal, Initialization, Kept, Member, Position,
-    Report, Warning, WarningKind,
+    Check, CopyId, CopyState, Diagnosis, Discard, DiskFault, Evidence, FailedCheck, Finding, Goal, Initialization,
+    Kept, Member, Position, Report,
 };
 
 use crate::config::Resource;
@@ -173,9 +174,9 @@ pub struct CopyDetail {
     /// The copy's state. `None` if the node is not heard.
     pub state: Option<CopyState>,
     /// Progress, or the cause of the state.
-    pub detail: Option<String>,
+    pub detail: Option<Diagnosis>,
     /// All other problems.
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<Finding>,
     /// Whether the in-sync set allows this copy to be promoted. With `replication async`: it is within `max_lag`.
     pub is_in_sync: bool,
     /// The configuration keeps the copy out of the in-sync set.
@@ -245,5 +246,5 @@ pub fn describe_finding(node: &str, is_primary: bool, finding: &FailedCheck) -> 
         _ if is_primary => public!("clients of the server on {node} fail: "),
         _ => public!("clients of the server on {node} would fail: "),
     };
-    head + sanitize(&finding.text)
+    with_remedies(head + sanitize(&finding.text), &finding.remedies)
 }

@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt;
 
+use hastmon_replica::{Diagnosis, Remedy};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -153,18 +154,17 @@ impl Restrictions {
     }
 
     /// Describes the task that has not ended, and the ways out of it.
-    pub fn describe_maintenance(&self, resource: &str) -> Option<String> {
+    pub fn describe_maintenance(&self, resource: &str) -> Option<Diagnosis> {
         let (task, Restriction { node, by, .. }) = self.maintenance()?;
-        Some(match task {
-            Maintenance::Detach => format!(
-                "detached by {by}: it runs on {node} without hastmon. Remove the resource or hastmon, or take it back on \
-                 {node}: hastmonctl detach --undo {resource}"
+        let (text, purpose, command) = match task {
+            Maintenance::Detach => (
+                format!("detached by {by}: it runs on {node} without hastmon"),
+                "Remove the resource or hastmon. Or to take it back",
+                "detach --undo",
             ),
-            _ => format!(
-                "the {task} by {by} has not ended. If it was interrupted, run on {node}: hastmonctl postgresql continue \
-                 {resource}"
-            ),
-        })
+            _ => (format!("the {task} by {by} has not ended"), "If it was interrupted", "postgresql continue"),
+        };
+        Some(Diagnosis::new(text, [Remedy::on(purpose, node, format!("hastmonctl {command} {resource}"))]))
     }
 
     /// Whether `other` has the same last command about a scope, whatever its release.

@@ -193,7 +193,7 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
     let takeover = match resource.takeover_node.as_ref().zip(resource.takeover_seconds) {
         _ if resource.paused.is_some() => "none: paused".to_string(),
         Some((node, _)) if resource.standbys.iter().any(|standby| standby.node == *node && !standby.ready) => {
-            format!("{node}, NOT READY")
+            format!("{node}, with a warning")
         }
         Some((node, seconds)) => format!("{node} in {seconds:.1} s"),
         None if resource.manual_takeover_node.is_some() => "by command".to_string(),

@@ -48,9 +48,11 @@ pub(super) fn run(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlEr
         return Err(ControlError::Refused(format!("Nothing was done: {why}")));
     }
     for copy in &copies {
-        // The advice after the description of a device is to run this command.
-        let device = copy.detail.as_deref().filter(|_| awaits_init(copy)).and_then(|text| text.rsplit_once("; "));
-        let line = device.map_or_else(|| copy.describe(true), |(device, _)| format!("{}: {device}", copy.node));
+        let line = match &copy.detail {
+            // Its remedy is this command.
+            Some(device) if awaits_init(copy) => format!("{}: {}", copy.node, device.text),
+            _ => copy.describe(true),
+        };
         print(&(clean(&line) + "\n"))?;
     }
     let orders = plan(&copies, filesystem(&resource.exec))

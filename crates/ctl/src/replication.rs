@@ -230,17 +230,15 @@ fn loss(resource: &str, detail: &StatusDetail) -> Option<String> {
         }
         _ => "The data that is not replicated, such as all rows of unlogged tables, will be LOST.".to_owned(),
     };
-    // The problem advises the command that is now asking.
-    let advice = format!(". To accept the loss, run on {node}: hastmonctl replica confirm {resource}");
-    let problem = copy.detail.as_deref().unwrap_or("the copy needs a decision").replace(&advice, "");
-    Some(format!("{resource} on {node}: {}\n{effect}\n", clean(&problem)))
+    let problem = copy.detail.as_ref().map_or("the copy needs a decision", |detail| &detail.text);
+    Some(format!("{resource} on {node}: {}\n{effect}\n", clean(problem)))
 }
 
 /// The warning if this node knows of no loss that it could confirm.
 fn no_loss(resource: &str, detail: &StatusDetail) -> String {
     let mut text = format!("No loss of data of {resource} is known to wait for a confirmation on {}.\n", detail.node);
     for copy in waiting(detail) {
-        let problem = clean(copy.detail.as_deref().unwrap_or("no reason is known"));
+        let problem = clean(&copy.detail.clone().unwrap_or_else(|| "no reason is known".into()).to_string());
         text += &format!("The copy on {} needs a decision: {problem}\n", copy.node);
     }
     text
@@ -314,7 +312,7 @@ mod tests {
             let mut detail = StatusDetail { pending_loss: Some(act), ..seen_from("b", None) };
             let data = detail.replication.as_mut().unwrap();
             data.copies[1].needs_operator = true;
-            data.copies[1].detail = Some(format!("the cause; {}", Refusal::OnlyCopy(act).explain("db", "b")));
+            data.copies[1].detail = Some(Refusal::OnlyCopy(act).explain("db", "b").after("the cause"));
             (data.files[1].needs_operator, data.files[1].has_files) = (true, true);
             let text = loss("db", &detail).unwrap();
             assert!(text.starts_with("db on b: the cause; ") && text.contains(effect), "{text}");

@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use hastmon_core::replication::WarningKind;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_host::script::printable;
+use hastmon_replica::Topic;
 
 use crate::client::{ControlError, confirm, status};
 
 /// The line about the rows that the resource would lose, if it has any.
 pub(crate) fn describe(resource: &str, detail: Option<&StatusDetail>) -> Option<String> {
     let mut warnings = detail?.replication.as_ref()?.copies.iter().flat_map(|copy| &copy.warnings);
-    let warning = warnings.find(|warning| warning.kind == WarningKind::Unlogged)?;
-    Some(printable::line(&format!("{resource}: {}", warning.text)))
+    let warning = warnings.find(|warning| warning.topic == Topic::Unlogged)?;
+    Some(printable::line(&format!("{resource}: {}", warning.explanation())))
 }
 
 pub(crate) fn warn(resource: &str, detail: Option<&StatusDetail>) {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use hastmon_part::backoff::Backoff;
 use hastmon_replica::{
-    Act, Ancestry, Approval, Check, CopyId, CopyState, Coverage, DiskFault, Evidence, FailedCheck, Goal,
-    Initialization, LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Report, WarningKind, authorize,
-    human_bytes,
+    Act, Ancestry, Approval, Check, CopyId, CopyState, Coverage, Diagnosis, DiskFault, Evidence, FailedCheck, Finding,
+    Goal, Initialization, LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Remedy, Report, Topic,
+    authorize, human_bytes,
 };
 
 use super::device::{Content, Metadata};
@@ -176,7 +176,7 @@ fn check_age(facts: &Facts<'_>, state: State, record: Record, primary_counter: O
     }
 }
 
-fn with_problem(report: &mut Report, state: CopyState, why: impl Into<String>) {
+fn with_problem(report: &mut Report, state: CopyState, why: impl Into<Diagnosis>) {
     (report.state, report.detail) = (state, Some(why.into()));
 }
 
@@ -218,7 +218,7 @@ fn decide_while_down(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
     } else {
         ""
     };
-    let why = format!("{}{hint}; {}", content.text, Refusal::Uninitialized.explain(facts.resource, facts.node));
+    let why = Refusal::Uninitialized.explain(facts.resource, facts.node).after(&format!("{}{hint}", content.text));
     with_problem(report, if is_empty { CopyState::Empty } else { CopyState::Down }, why);
     report.refused = Some(Refusal::Uninitialized);
     decision
@@ -255,19 +255,20 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
         Disk::Unknown => {}
         _ if state.is_primary => report.state = CopyState::Writable,
         Disk::UpToDate if state.link == Link::Connected && state.has_primary_peer => match record.doubt {
-            Some(_) => report.detail = Some(format!("comparing with the primary after an unclean stop: {progress}")),
+            Some(_) => {
+                report.detail = Some(format!("comparing with the primary after an unclean stop: {progress}").into())
+            }
             None if differing > 0 => {
                 let (resource, node, bytes) = (facts.resource, facts.node, human_bytes(differing));
-                let why = format!(
-                    "{bytes} differ from the primary's data. If the primary's is good, run on {node}: hastmonctl replica rebuild {resource}"
-                );
+                let rebuild = Remedy::rebuild("If the primary's is good", resource, node);
+                let why = Diagnosis::new(format!("{bytes} differ from the primary's data"), [rebuild]);
                 with_problem(&mut report, CopyState::Diverged, why);
                 report.refused = Some(Refusal::OwnWrites(None));
             }
             None => report.state = CopyState::Streaming,
         },
         Disk::Inconsistent | Disk::Outdated if state.is_connected() => {
-            report.detail = Some(format!("resynchronizing: {progress}"));
+            report.detail = Some(format!("resynchronizing: {progress}").into());
             report.progress =
                 facts.size.map(|size| hastmon_replica::Progress::bytes(size.saturating_sub(differing), size));
         }
@@ -334,7 +335,8 @@ fn decide_as_primary(goal: &Goal, (facts, state): (&Facts<'_>, State), evidence:
     let followers = named.filter(|_| is_paired).map(|copy| (*copy, facts.counter())).collect();
     let waits_since = (is_paired && wait_for.is_some()).then_some(0);
     decision.report.leader = Some(LeaderReport { followers, waits_since, floor: Some(facts.counter()) });
-    decision.report.warn(WarningKind::Upkeep, facts.fault.clone());
+    let warning = Finding::of_copy(Topic::Upkeep, "hastmon cannot keep DRBD ready for replication");
+    decision.report.warn(facts.fault.clone().map(|why| warning.because(why)));
 }
 
 fn decide_as_secondary(
@@ -386,7 +388,7 @@ fn follow(
     if state.link != Link::StandAlone && !is_ordered && !is_restored && !is_ahead {
         let is_stuck = state.link == Link::Waiting && facts.unchanged >= HUNG_AFTER;
         if is_stuck {
-            report.detail = Some("DRBD cannot connect to the primary: check its TCP port, and see dmesg".to_owned());
+            report.detail = Some("DRBD cannot connect to the primary: check its TCP port, and see dmesg".into());
         }
         return (is_stuck && facts.unchanged >= RECONNECT_AFTER).then_some(Step::Disconnect);
     }

@@ -361,9 +361,9 @@ impl DrbdReplica {
         let entry = self.definition.as_ref().and_then(|definition| kernel::entry(definition.minor).ok()?);
         let works = entry.is_some_and(|entry| entry.state.is_primary && entry.state.disk == Disk::UpToDate);
         if works && self.report.state == CopyState::Writable {
-            return Report { leader: None, detail: Some(why), ..self.report.clone() };
+            return Report { leader: None, detail: Some(why.into()), ..self.report.clone() };
         }
-        Report { state: CopyState::Failed, detail: Some(why), ..Report::default() }
+        Report { state: CopyState::Failed, detail: Some(why.into()), ..Report::default() }
     }
 
     /// The report while the disk is being attached, and once if that has failed.
@@ -372,19 +372,19 @@ impl DrbdReplica {
             let detail = Some("attaching the disk".to_owned());
             return self.attaching.is_some().then(|| Report {
                 state: CopyState::Preparing,
-                detail,
+                detail: detail.map(Into::into),
                 ..Report::default()
             });
         };
         let why = result.err()?;
         self.last = Some((Step::Attach, now(), Some(why.clone())));
-        Some(Report { state: CopyState::Failed, detail: Some(why), ..Report::default() })
+        Some(Report { state: CopyState::Failed, detail: Some(why.into()), ..Report::default() })
     }
 
     /// Leaves nothing of a removed part that could be in the way of another DRBD resource.
     fn clean_up(&self, report: Report) -> Report {
         match self.evidence.is_removed.then(|| self.line.remove_file()) {
-            Some(Err(why)) => Report { detail: Some(why), ..report },
+            Some(Err(why)) => Report { detail: Some(why.into()), ..report },
             _ => report,
         }
     }
@@ -405,7 +405,12 @@ impl DrbdReplica {
             (None, Some(why)) => (CopyState::Failed, Some(why.clone())),
             (None, None) => (CopyState::Down, None),
         };
-        Some(Report { state, detail, approved: Some((Act::Initialize, Ground::Ordered)), ..Report::default() })
+        Some(Report {
+            state,
+            detail: detail.map(Into::into),
+            approved: Some((Act::Initialize, Ground::Ordered)),
+            ..Report::default()
+        })
     }
 }
 
@@ -427,7 +432,7 @@ impl Replica for DrbdReplica {
         };
         if let Some(why) = step.and_then(|step| self.take(step, &definition)) {
             report.state = if report.state.is_promotable() { report.state } else { CopyState::Failed };
-            report.detail = Some(why);
+            report.detail = Some(why.into());
         }
         self.has_stopped |= *goal == Goal::Stop && report.state == CopyState::Down;
         self.report.clone_from(&report);

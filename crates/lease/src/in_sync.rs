@@ -185,11 +185,11 @@ impl InSyncSet {
     ///
     /// # Errors
     /// Returns why the copy may lack acknowledged writes.
-    pub fn admits(&self, node: &str, copy: CopyId, offset: u64) -> Result<(), Veto> {
+    pub fn admits(&self, node: &str, copy: CopyId, offset: u64) -> Result<(), CopyRefusal> {
         match self.member_on(node) {
-            None if !is_disabled(Rule::OnlyMembers) => Err(Veto::NotMember),
-            Some(member) if member.copy != copy && !is_disabled(Rule::CopyIds) => Err(Veto::OtherCopy),
-            _ if offset < self.floor && !is_disabled(Rule::Floor) => Err(Veto::BehindFloor),
+            None if !is_disabled(Rule::OnlyMembers) => Err(CopyRefusal::NotMember),
+            Some(member) if member.copy != copy && !is_disabled(Rule::CopyIds) => Err(CopyRefusal::OtherCopy),
+            _ if offset < self.floor && !is_disabled(Rule::Floor) => Err(CopyRefusal::BehindFloor),
             _ => Ok(()),
         }
     }
@@ -210,7 +210,7 @@ impl InSyncSet {
     strum::EnumString,
 )]
 #[strum(serialize_all = "snake_case")]
-pub enum Veto {
+pub enum CopyRefusal {
     /// The candidate is not a member.
     #[error("the candidate is not in the in-sync set")]
     NotMember,

@@ -284,7 +284,7 @@ pub enum Refusal {
     #[serde(rename = "Leaving")]
     ShuttingDown,
     /// The candidate's copy of replicated data may lack acknowledged writes.
-    Data(in_sync::Veto),
+    Data(in_sync::CopyRefusal),
 }
 
 impl Refusal {

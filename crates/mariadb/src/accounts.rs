@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use hastmon_part::store::replica::ReplicaSetup;
+use hastmon_replica::{Finding, Topic};
 use hastmon_sys::poll;
 use hastmon_sys::program::now;
 use sha2::{Digest as _, Sha256};
@@ -44,17 +45,19 @@ pub(super) fn restore_own(user: &str) -> String {
 }
 
 /// Describes an account that [`restore_own`] would leave unusable. The server reads a restored one only at its next start.
-pub(super) fn foreign_own(session: &mut Session, user: &str) -> Result<Option<String>, Error> {
+pub(super) fn foreign_own(session: &mut Session, user: &str) -> Result<Option<Finding>, Error> {
     let found = session.rows(&format!(
         "SELECT 1 FROM mysql.global_priv WHERE User = {} AND Host = 'localhost' AND NOT {USES_SOCKET}",
         quote(user)
     ))?;
-    Ok((!found.is_empty()).then(|| {
-        format!(
-            "hastmon could not log in after a restart. Run on the primary: FLUSH PRIVILEGES; \
-             GRANT ALL ON *.* TO {user}@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION"
-        )
-    }))
+    if found.is_empty() {
+        return Ok(None);
+    }
+    let grant =
+        format!("FLUSH PRIVILEGES; GRANT ALL ON *.* TO {user}@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION");
+    let warning = Finding::of_copy(Topic::Setting, "hastmon has lost its login")
+        .because("hastmon could not log in after a restart");
+    Ok(Some(warning.advise("Run on the primary:".to_owned(), Some(grant))))
 }
 
 pub(super) fn create_check_user(session: &mut Session, setup: &ReplicaSetup) -> Result<(), Error> {

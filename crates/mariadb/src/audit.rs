@@ -11,7 +11,7 @@ use std::time::Duration;
 use hastmon_part::server::audit::{Inputs, Memory, Sample, TRY_TIMEOUT, lack_of_space, not_listening, unheard_address};
 use hastmon_part::server::hazards::{Certificate, TlsServer};
 use hastmon_part::store::replica::ReplicaSetup;
-use hastmon_replica::{Check, CopyState, FailedCheck, Report, Warning, WarningKind};
+use hastmon_replica::{Check, CopyState, FailedCheck, Finding, Remedy, Report, Topic};
 use hastmon_sys::program::now;
 use hastmon_sys::sync::lock;
 
@@ -46,9 +46,9 @@ const NO_HANDSHAKE_PORT: u16 = 0;
 pub(super) struct Extras {
     /// The server may have been given back, so hastmon must not create its table and accounts again.
     only_observes: bool,
-    risks: BTreeMap<&'static str, Option<String>>,
+    risks: BTreeMap<&'static str, Option<Finding>>,
     /// The warning of a server that listens on more addresses than its settings allow.
-    wide_listening: Option<String>,
+    wide_listening: Option<Finding>,
     upkeep_failed_since: Option<Duration>,
     unreached: Vec<(String, String)>,
     peers_due: Duration,
@@ -77,15 +77,15 @@ impl Extras {
         let unreached = self.unreached.iter().filter(|(node, _)| ports.iter().any(|(running, _)| running == node));
         report.audit.unreached = unreached.cloned().collect();
         // A standby shows the same data as its primary.
-        if let Some(text) = self.wide_listening.clone() {
-            report.add_warning(Warning { kind: WarningKind::Setting, subject: "bind_address".to_owned(), text });
-        }
-        for (subject, text) in &self.risks {
-            if let Some(text) = text.clone().filter(|_| report.state == CopyState::Writable) {
-                report.add_warning(Warning { kind: WarningKind::Setting, subject: (*subject).to_owned(), text });
-            }
+        report.warn(self.wide_listening.clone());
+        if report.state == CopyState::Writable {
+            report.warn(self.risks.iter().filter_map(|(subject, risk)| Some(risk.clone()?.about(*subject))));
         }
     }
+}
+
+fn risk(summary: &'static str, why: Option<String>) -> Option<Finding> {
+    Some(Finding::of_copy(Topic::Setting, summary).because(why?))
 }
 
 pub(super) fn sample(
@@ -118,7 +118,7 @@ pub(super) fn sample(
     let mut sample = Sample { space, ..compared(instance, &mut session, &values)? };
     let outdated = launch::upgrade::describe_need(instance, values.text("version"));
     if is_primary {
-        extras.risks.insert("upgrade", outdated);
+        extras.risks.insert("upgrade", risk("the system tables need an upgrade", outdated));
     } else {
         sample.findings.extend(outdated.map(|text| FailedCheck::new(Check::Database, "mysql", text)));
     }
@@ -134,9 +134,13 @@ pub(super) fn sample(
     let since = extras.upkeep_failed_since.unwrap_or_else(now);
     extras.upkeep_failed_since = fault.is_some().then_some(since);
     let lasting = fault.filter(|_| now() >= since + LOCK_LIMIT);
-    extras
-        .risks
-        .insert("upkeep", lasting.map(|error| format!("cannot examine its accounts, events and logs: {}", error.text)));
+    extras.risks.insert(
+        "upkeep",
+        risk(
+            "the server cannot be examined",
+            lasting.map(|error| format!("cannot examine its accounts, events and logs: {}", error.text)),
+        ),
+    );
     let clients = logins.finish(session);
     *lock(&extras.clients) = clients;
     if memory.next_start.is_due() {
@@ -174,10 +178,15 @@ fn note_wide_listening(
     } else if now() >= extras.cache_due {
         let is_wider = line.load().is_ok_and(|settings| !settings.listens_everywhere());
         let ReplicaSetup { resource, node, .. } = setup;
-        let remedy =
-            if is_primary { format!("restart {resource}") } else { format!("replica restart {resource} {node}") };
-        extras.wide_listening = is_wider
-            .then(|| format!("it listens on all addresses, against its bind-address; run: hastmonctl {remedy}"));
+        let command = if is_primary {
+            format!("hastmonctl restart {resource}")
+        } else {
+            format!("hastmonctl replica restart {resource}")
+        };
+        let warning = Finding::of_copy(Topic::Setting, "the server is open to all networks")
+            .about("bind_address")
+            .because("it listens on all addresses, against its bind-address");
+        extras.wide_listening = is_wider.then(|| warning.with([Remedy::run(node, command)]));
     }
 }
 

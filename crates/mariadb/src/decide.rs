@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Approval, CopyState, Evidence, Goal, Origin, Position, Rebuild, Refusal, Relation, Report, Upstream, authorize,
+    Act, Approval, CopyState, Diagnosis, Evidence, Goal, Origin, Position, Rebuild, Refusal, Relation, Remedy, Report,
+    Upstream, authorize,
 };
 
 use super::gtid::server_of;
@@ -120,7 +121,7 @@ impl Facts<'_> {
     fn report(&self, state: CopyState, detail: &str) -> Decision {
         let copy = self.record.filter(|_| !matches!(self.server, Server::Empty)).map(Record::copy);
         let mut report =
-            Report { state, copy, detail: (!detail.is_empty()).then(|| detail.to_owned()), ..Report::default() };
+            Report { state, copy, detail: (!detail.is_empty()).then(|| detail.into()), ..Report::default() };
         if let Server::Answering(Answer { seen, is_prepared: true, is_lagging, .. }) = self.server {
             let has_fault = self.record.and_then(Record::fault).is_some();
             let history = if has_fault { seen.applied.clone() } else { seen.history() };
@@ -183,7 +184,8 @@ impl Facts<'_> {
         match authorize(Act::Clone, &self.judge(&decision.report, target, evidence), evidence) {
             Ok(approval) => decision.taking(Step::Clone(approval, target.0.member.node.clone())),
             Err(refusal) => {
-                let mut decision = self.report(state, &format!("{why}; {}", refusal.explain(self.resource, self.node)));
+                let mut decision = self.report(state, "");
+                decision.report.detail = Some(refusal.explain(self.resource, self.node).after(why));
                 decision.report.refused = Some(refusal);
                 decision
             }
@@ -324,10 +326,9 @@ fn decide_for_faulty(
             .taking(detach),
         (None, _) => {
             let Facts { resource, node, .. } = facts;
-            let mut decision = facts.report(
-                CopyState::Diverged,
-                &format!("{fault:.250}. To replace the copy, run on {node}: hastmonctl replica rebuild {resource}"),
-            );
+            let mut decision = facts.report(CopyState::Diverged, "");
+            decision.report.detail =
+                Some(Diagnosis::new(fault, [Remedy::rebuild("To replace the copy", resource, node)]));
             decision.report.refused = Some(Refusal::OwnWrites(None));
             decision.taking(if record.damage.is_none() { Some(Step::Replay) } else { detach })
         }

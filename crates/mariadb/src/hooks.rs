@@ -119,7 +119,9 @@ fn describe_risks(line: &Line, mut session: Session) -> Result<Option<String>, E
     let cache = logs::cache_fault(line, &session.row("SELECT @@version AS version, @@tmpdir AS tmpdir")?);
     session.timeout = SEARCH_TIMEOUT;
     let tables = Tables::read(&mut session)?;
-    let found = [tables.loss(), tables.other_engines(), tables.delay(&mut session)?, tables.doubt(), cache];
+    let [loss, engines, delay] = [tables.loss(), tables.other_engines(), tables.delay(&mut session)?]
+        .map(|warning| Some(warning?.explanation().to_string()));
+    let found = [loss, engines, delay, tables.doubt(), cache];
     Ok(found.into_iter().flatten().reduce(|one, other| format!("{one}. Also, {other}")))
 }
 

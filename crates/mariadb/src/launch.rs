@@ -69,7 +69,7 @@ pub(super) fn check(line: &Line) -> Result<Settings, String> {
     if record.is_none() && process.is_some() {
         let mut session = line.log_in(settings.socket(), TIMEOUT)?;
         session.timeout = SEARCH_TIMEOUT;
-        Tables::read(&mut session)?.loss().map_or(Ok(()), Err)?;
+        Tables::read(&mut session)?.loss().map_or(Ok(()), |loss| Err(loss.explanation().to_string()))?;
         if session.rows("SHOW ALL SLAVES STATUS")?.iter().any(|source| source.text("Slave_IO_Running") != "No") {
             return Err(
                 "the server is a replica, and hastmon would end that. Run in MariaDB: STOP ALL SLAVES".to_owned()

@@ -17,7 +17,7 @@ use hastmon_part::store::disk::{DiskWatch, Layout};
 use hastmon_part::store::kept::{KeptData, size_of};
 use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_part::unchanged::Unchanged;
-use hastmon_replica::{ClientWrites, CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use hastmon_replica::{ClientWrites, CopyState, Evidence, Goal, Replica, Report, Veto};
 use hastmon_sys::account::Account;
 use hastmon_sys::program::now;
 use hastmon_sys::sync::lock;
@@ -139,8 +139,11 @@ pub(super) struct MariadbReplica {
 impl Replica for MariadbReplica {
     fn step(&mut self, goal: &Goal) -> Report {
         let found = self.tunnels.route(goal).and_then(|goal| self.try_step(&goal));
-        let mut report =
-            found.unwrap_or_else(|why| Report { state: CopyState::Failed, detail: Some(why), ..Report::default() });
+        let mut report = found.unwrap_or_else(|why| Report {
+            state: CopyState::Failed,
+            detail: Some(why.into()),
+            ..Report::default()
+        });
         self.tunnels.explain(goal, &mut report);
         let is_primary = report.state == CopyState::Writable;
         let is_prepared = !is_primary || self.running.last.as_ref().is_none_or(|last| last.leader.is_some());
@@ -163,7 +166,7 @@ impl Replica for MariadbReplica {
         if let Some(primary) = &mut self.running.primary
             && let Some(why) = primary.why_failed(goal, &self.evidence, report.disk)
         {
-            (report.state, report.detail) = (CopyState::Failed, Some(why.to_owned()));
+            (report.state, report.detail) = (CopyState::Failed, Some(why.into()));
         }
         self.role.update(&report, self.has_marks_of(report.state));
         let is_settled = match &self.running.primary {
@@ -321,7 +324,7 @@ impl MariadbReplica {
             let hangs = !is_refused && lasted >= if self.evidence.has_spare { TIMEOUT } else { RESTART_AFTER };
             let state = if hangs { CopyState::Failed } else { last.state };
             // With old offsets, the replica would appear stalled, and leave the set when it is needed most.
-            return Report { state, leader: None, detail: (lasted >= TIMEOUT / 2).then_some(error), ..last };
+            return Report { state, leader: None, detail: (lasted >= TIMEOUT / 2).then_some(error.into()), ..last };
         }
         if lasted < TIMEOUT {
             return last;
@@ -425,15 +428,20 @@ impl MariadbReplica {
                 is_denied: DENIED.map(u64::from).contains(&seen.status.number("Last_IO_Errno")),
                 confirmed: verifier.confirmed,
             });
-            report.warn(WarningKind::Comparison, verifier.warning().filter(|_| report.state == CopyState::Streaming));
+            if report.state == CopyState::Streaming {
+                report.warn(verifier.warning());
+            }
         }
         // A planned move that has begun waits for the comparison.
         if !matches!(goal, Goal::Follow { .. }) || !order.as_ref().is_some_and(|order| order.is_moving) {
-            report.doubt = record.filter(|record| record.fault().is_none()).and_then(|record| record.doubt.clone());
+            let doubt = record.filter(|record| record.fault().is_none()).and_then(|record| record.doubt.as_ref());
+            report.veto = doubt.map(|why| {
+                Veto::wrong_results(why, "Keep the primary running, or bring it back, until the comparison ends")
+            });
         }
         self.running.order = order;
         let silence = self.running.describe_silence(seen).filter(|_| report.state == CopyState::Streaming);
-        Report { detail: report.detail.or(silence), ..report }
+        Report { detail: report.detail.or(silence.map(Into::into)), ..report }
     }
 
     fn act(&mut self, goal: &Goal, record: Option<&Record>, server: Server<'_>) -> Report {

@@ -3,11 +3,15 @@
 use std::io;
 use std::path::Path;
 
+use hastmon_replica::{Finding, Remedy, Topic};
+
 use super::client::{Error, Session, quote};
 use super::instance::{data_entries, names};
 
 /// The most statements in one message.
 const MAX_NAMED: usize = 3;
+/// The daemon passes on no command that is much longer.
+const MAX_COMMAND_LEN: usize = 280;
 pub(super) const SYSTEM_DATABASES: &str = "'mysql', 'sys', 'performance_schema', 'information_schema', 'hastmon'";
 
 pub(super) fn list(statements: &[String]) -> Option<String> {
@@ -16,6 +20,19 @@ pub(super) fn list(statements: &[String]) -> Option<String> {
         0 => named,
         more => format!("{named}; and {more} more"),
     })
+}
+
+/// The remedy that runs the first of these statements on the primary.
+pub(super) fn fix(purpose: &str, statements: &[String]) -> Option<Remedy> {
+    let mut command = statements.first()?.clone();
+    let mut more = statements.len() - 1;
+    for statement in statements.iter().take(MAX_NAMED).skip(1) {
+        if command.len() + statement.len() < MAX_COMMAND_LEN {
+            (command, more) = (format!("{command}; {statement}"), more - 1);
+        }
+    }
+    let more = if more == 0 { String::new() } else { format!(" (and {more} more like it)") };
+    Some(Remedy::Advice(format!("{purpose}, run on the primary{more}:").into(), Some(command)))
 }
 
 /// A query for the users whose row in `mysql.global_priv` meets a condition, or who have such a role.
@@ -27,14 +44,14 @@ pub(super) fn users_with(condition: &str) -> String {
 }
 
 /// Describes the connections through which a primary replicates from other servers.
-pub(super) fn outside_sources(session: &mut Session) -> Result<Option<String>, Error> {
+pub(super) fn outside_sources(session: &mut Session) -> Result<Option<Finding>, Error> {
     let sources = session.rows("SHOW ALL SLAVES STATUS")?;
     let running = sources.iter().filter(|source| source.text("Slave_IO_Running") != "No");
     let statements: Vec<String> =
         running.map(|source| format!("STOP SLAVE {}", quote(source.text("Connection_name")))).collect();
-    Ok(list(&statements).map(|fix| {
-        format!("it replicates from another server, which ends at the next restart or move. Run on the primary: {fix}")
-    }))
+    let warning = Finding::of_copy(Topic::Setting, "a move would end the replication from another server")
+        .because("it replicates from another server, which ends at the next restart or move");
+    Ok(fix("To end it now", &statements).map(|fix| warning.with([fix])))
 }
 
 /// A database, table or account that the package has not created.

@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use hastmon_part::job::Job;
 use hastmon_part::server::audit::INTERVAL;
-use hastmon_replica::{Report, Warning, WarningKind};
+use hastmon_replica::{Finding, Report, Topic};
 use hastmon_sys::program::now;
 
 use super::client::{Error, Row, Session, identifier, quote};
 use super::instance::{Instance, TIMEOUT, data_entries};
-use super::risks::{SYSTEM_DATABASES, list};
+use super::risks::{SYSTEM_DATABASES, fix, list};
 
 const UNSAFE_ENGINES: [&str; 5] = ["MyISAM", "MEMORY", "CSV", "ARCHIVE", UNSAFE_ARIA];
 /// An Aria table is not crash-safe with `TRANSACTIONAL=0`, or with one of MyISAM's row formats.
@@ -96,29 +96,33 @@ impl Tables {
     }
 
     /// Describes the tables that lose rows in a failover.
-    pub(super) fn loss(&self) -> Option<String> {
+    pub(super) fn loss(&self) -> Option<Finding> {
+        let warning = Finding::of_copy(Topic::Setting, "a failover could lose rows of some tables").about("tables");
         if let Some(names) = list(&self.unlogged) {
-            return Some(format!(
-                "tables that are versioned by transaction IDs lose rows in a failover. Version them by timestamps instead: {names}"
-            ));
+            let text = format!("tables that are versioned by transaction IDs lose rows in a failover: {names}");
+            return Some(warning.because(text).advise("Version them by timestamps instead", None));
         }
         let is_used = |engine: &&str| self.lossy.iter().any(|table| table.text("engine") == *engine);
         let engines = UNSAFE_ENGINES.into_iter().filter(is_used).collect::<Vec<_>>().join(" and ");
         // InnoDB refuses a table that keeps `ROW_FORMAT=FIXED`.
         let convert = |table| format!("ALTER TABLE {} ENGINE=InnoDB ROW_FORMAT=DYNAMIC", full_name(table));
         let statements: Vec<String> = self.lossy.iter().map(convert).collect();
-        Some(format!("{engines} tables can lose rows in a failover. Run on the primary: {}", list(&statements)?))
+        let fix = fix("To convert them", &statements)?;
+        Some(warning.because(format!("{engines} tables can lose rows in a failover")).with([fix]))
     }
 
     /// Describes the tables about whose engine nothing is known. They may be wanted, so they do not prevent an adoption.
-    pub(super) fn other_engines(&self) -> Option<String> {
-        list(&self.foreign).map(|names| {
-            format!("tables of other engines than InnoDB and Aria may differ after a failover. Convert them to InnoDB: {names}")
-        })
+    pub(super) fn other_engines(&self) -> Option<Finding> {
+        let text = format!(
+            "tables of other engines than InnoDB and Aria may differ after a failover: {}",
+            list(&self.foreign)?
+        );
+        let warning = Finding::of_copy(Topic::Setting, "a failover could change some tables").about("engines");
+        Some(warning.because(text).advise("Convert them to InnoDB", None))
     }
 
     /// Describes the tables that have grown too large to do without a key. A replica also uses a selective index.
-    pub(super) fn delay(&self, session: &mut Session) -> Result<Option<String>, Error> {
+    pub(super) fn delay(&self, session: &mut Session) -> Result<Option<Finding>, Error> {
         let mut statements = Vec::new();
         for table in &self.keyless {
             let this = condition(table);
@@ -130,9 +134,11 @@ impl Tables {
                 statements.push(format!("ALTER TABLE {} ADD PRIMARY KEY (...)", full_name(table)));
             }
         }
-        Ok(list(&statements).map(|fix| {
-            format!("large tables without a primary key can delay a failover for hours. Choose existing columns, not a new AUTO_INCREMENT one, and run on the primary: {fix}")
-        }))
+        let warning = Finding::of_copy(Topic::Setting, "large tables lack a primary key")
+            .about("keys")
+            .because("large tables without a primary key can delay a failover for hours");
+        let purpose = "With existing columns, not a new AUTO_INCREMENT one";
+        Ok(fix(purpose, &statements).map(|fix| warning.with([fix])))
     }
 
     /// Describes the tables whose engine is unknown.
@@ -150,7 +156,7 @@ struct Found {
     /// When each database had last gained or lost a file.
     changed_at: Vec<Option<SystemTime>>,
     tables: Tables,
-    delay: Option<String>,
+    delay: Option<Finding>,
 }
 
 fn search(instance: &Instance, last: Found) -> Result<Found, String> {
@@ -196,13 +202,10 @@ impl TableWatch {
         let limit = if self.found.is_some() { MAX_UNKNOWN_TIME } else { TIMEOUT };
         let unknown = self.unknown.clone().filter(|(since, _)| now() >= *since + limit).map(|(_, text)| text);
         report.audit.is_pending |= self.found.is_none() && unknown.is_none();
-        let (loss, delay) =
-            self.found.as_ref().map(|found| (found.tables.loss(), found.delay.clone())).unwrap_or_default();
-        let engines = self.found.as_ref().and_then(|found| found.tables.other_engines());
-        for (subject, text) in [("tables", loss), ("engines", engines), ("keys", delay), ("search", unknown)] {
-            if let Some(text) = text {
-                report.add_warning(Warning { kind: WarningKind::Setting, subject: subject.to_owned(), text });
-            }
+        if let Some(found) = &self.found {
+            report.warn([found.tables.loss(), found.tables.other_engines(), found.delay.clone()].into_iter().flatten());
         }
+        let warning = Finding::of_copy(Topic::Setting, "some tables cannot be examined").about("search");
+        report.warn(unknown.map(|why| warning.because(why)));
     }
 }

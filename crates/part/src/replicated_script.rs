@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Approval, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Replica, Report, WarningKind,
+    Act, Approval, CopyState, Diagnosis, Evidence, Finding, Goal, Ground, Rebuild, Refusal, Replica, Report,
 };
 use hastmon_sys::program::{self, now, sleep};
 use rustix::process::kill_process_group;
@@ -75,7 +75,7 @@ impl Replica for ScriptReplica {
             approved = approved.or(approval.filter(|_| is_rebuilt || *goal == Goal::Stop));
         }
         let mut report = answer.report;
-        report.warn(WarningKind::Record, self.save_record().err());
+        report.warn(self.save_record().err().map(Finding::unsaved_record));
         report.approved = approved.filter(|it| it.ground != Ground::Empty).map(|it| (it.act, it.ground));
         // A copy that can follow needs no rebuild. The refusal stays while `follow` is repeated.
         let is_stuck = is_stop_refused || state == CopyState::Diverged || self.failure.is_some();
@@ -84,12 +84,12 @@ impl Replica for ScriptReplica {
         self.has_stopped |= *goal == Goal::Stop && matches!(report.state, CopyState::Down | CopyState::Empty);
         if self.child.is_some() && report.state != CopyState::Writable {
             report.state = CopyState::Preparing;
-            report.detail.get_or_insert_with(|| format!("the script's {} event is running", self.event()));
+            report.detail.get_or_insert_with(|| format!("the script's {} event is running", self.event()).into());
         }
         let refusal = self.refused.map(|refusal| refusal.explain(&self.setup.resource, &self.setup.node));
-        let details = refusal.into_iter().chain(self.failure.clone().or(report.detail));
+        let details = refusal.into_iter().chain(self.failure.clone().map(Diagnosis::from).or(report.detail));
         Report {
-            detail: details.reduce(|first, second| format!("{first} ({second})")),
+            detail: details.reduce(|first, second| Diagnosis { text: format!("{} ({second})", first.text), ..first }),
             refused: self.refused,
             ..report
         }
@@ -161,7 +161,8 @@ impl ScriptReplica {
             Err(error) => Err(error.to_string()),
         };
         let detail = |why| Some(format!("{} position: {why}", self.path));
-        let failed = |why| Report { state: CopyState::Failed, detail: detail(why), ..Report::default() };
+        let failed =
+            |why| Report { state: CopyState::Failed, detail: detail(why).map(Into::into), ..Report::default() };
         report.unwrap_or_else(|why| Answer { report: failed(why), ..Answer::default() })
     }
 

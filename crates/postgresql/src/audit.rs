@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_part::server::audit::{INTERVAL, Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space};
+use hastmon_part::server::audit::{self, INTERVAL, QUERY_TIMEOUT, Waits, lack_of_space};
 use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::program::now;
 
@@ -22,7 +22,11 @@ use super::connection::{Connection, DatabaseLock, Home, Row};
 use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
+use super::unlogged_files::UnloggedFiles;
 use super::wal::{PAGE_BYTES, parse_lsn};
+
+type Memory = audit::Memory<UnloggedFiles>;
+type Sample = audit::Sample<UnloggedFiles>;
 
 /// A smaller backlog is reported only if replay stands still.
 const MIN_BACKLOG: u64 = 1 << 20;
@@ -93,7 +97,7 @@ pub(super) fn sample(
     let mut sample = compared_state(instance, &mut connection, &mut memory)?;
     sample.is_pending =
         clients::test((instance, &postmaster), cluster, (&mut connection, &locks), &mut memory, &mut sample.findings)?;
-    hazards::test((instance, &postmaster), cluster, &mut connection, &mut memory.hazards)?;
+    hazards::test((instance, &postmaster), cluster, &mut connection, &mut memory)?;
     sample.is_pending |= archiver::test(instance, &mut connection, &mut sample.findings)?;
     sample.findings.extend(next_start::test(instance, &mut connection, &mut memory.next_start)?);
     if are_settings_due {

@@ -10,8 +10,8 @@ use hastmon_part::store::disk::DiskWatch;
 use hastmon_part::store::kept::KeptData;
 use hastmon_part::unchanged::Unchanged;
 use hastmon_replica::{
-    Ancestry, Approval, ClientWrites, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild,
-    Refusal, Report, WarningKind,
+    Ancestry, Approval, ClientWrites, CopyId, CopyState, Diagnosis, Evidence, Facts, Finding, Goal, Ground, Origin,
+    Position, Rebuild, Refusal, Remedy, Report, Topic, Veto,
 };
 use hastmon_sys::account::Account;
 
@@ -113,7 +113,7 @@ impl Driver {
     }
 
     /// Takes one step as the server's user.
-    pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
+    pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, Diagnosis> {
         let account = self.instance.account.clone();
         if !std::mem::take(&mut self.is_starting) {
             self.permit = None;
@@ -138,9 +138,8 @@ impl Driver {
                 });
             }
             Access::Detached => {
-                return Err(format!(
-                    "the server is detached; to take it back, run on {node}: hastmonctl postgresql undo {resource}"
-                ));
+                let undo = Remedy::on("To take it back", node, format!("hastmonctl postgresql undo {resource}"));
+                return Err(Diagnosis::new("the server is detached", [undo]));
             }
             Access::Unknown(why) => (goal, Err(why)),
         };
@@ -166,7 +165,8 @@ impl Driver {
             }
             let mut found = self.describe_data(found);
             let is_writable = found.state == CopyState::Writable;
-            found.sorts_differently = sorting::differs(&self.instance, is_writable, evidence.sorts_differently);
+            found.veto =
+                sorting::differs(&self.instance, is_writable, evidence.sorts_differently).then(Veto::other_sorting);
             Ok(self.count_writes(found, evidence))
         });
         self.last = found.unwrap_or_else(failed);
@@ -243,7 +243,7 @@ impl Driver {
         let evidence = &self.writes.add_count(goal, self.data.and_then(|data| data.copy), evidence);
         let (step, refused) = decide(goal, &seen, evidence);
         let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
-        report.warn(WarningKind::Record, migrated.err());
+        report.warn(migrated.err().map(Finding::unsaved_record));
         if self.data.is_some() && may_change {
             self.archiver.step(&self.instance, &mut report, evidence.unarchived_from);
         }
@@ -279,17 +279,26 @@ impl Driver {
             Some(refusal @ Refusal::Unrelated) => {
                 let (resource, node) = (&self.cluster.resource, &self.cluster.node);
                 let upgrade = format!("hastmonctl postgresql upgrade {resource} DIRECTORY");
-                Some(format!("{}; but if the primary was upgraded: {upgrade}", refusal.explain(resource, node)))
+                let mut diagnosis = refusal.explain(resource, node);
+                diagnosis.remedies.push(Remedy::Advice("But if the primary was upgraded:".into(), Some(upgrade)));
+                Some(diagnosis)
             }
             Some(refusal) if refusal.needs_operator() || report.detail.is_none() => {
                 Some(refusal.explain(&self.cluster.resource, &self.cluster.node))
             }
-            _ if is_failed && self.running.is_none() => follower.and_then(|follower| follower.problem.clone()),
+            _ if is_failed && self.running.is_none() => {
+                follower.and_then(|follower| follower.problem.clone()).map(Diagnosis::from)
+            }
             _ => None,
         };
         if let Some(obstacle) = obstacle {
-            let error = report.detail.take().filter(|_| is_failed);
-            report.detail = Some(error.map_or(obstacle.clone(), |error| format!("{error}; {obstacle}")));
+            report.detail = Some(match report.detail.take() {
+                Some(error) if is_failed && obstacle.remedies.is_empty() => {
+                    Diagnosis { remedies: error.remedies, ..obstacle.after(&error.text) }
+                }
+                Some(error) if is_failed => obstacle.after(&error.text),
+                _ => obstacle,
+            });
         }
         if refused.is_some() {
             (report.refused, report.copy) = (refused, directory.id());
@@ -491,7 +500,7 @@ impl Driver {
         }
         let failure = || marks.rebuilding.is_present().then(|| rebuild::failure(&self.instance));
         let detail = self.follower.as_ref().and_then(|follower| follower.problem.clone()).or_else(failure);
-        Ok(Report { state: CopyState::Empty, detail, ..Report::default() })
+        Ok(Report { state: CopyState::Empty, detail: detail.map(Into::into), ..Report::default() })
     }
 
     fn on_down(&mut self, data: Data) -> Report {
@@ -532,17 +541,17 @@ impl Driver {
         {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             running.upkeep.add_warnings(&mut report);
-            report.warn(WarningKind::Upkeep, running.upkeep.why_unfit.clone());
+            let unfit = Finding::of_copy(Topic::Upkeep, "hastmon cannot control the server");
+            report.warn(running.upkeep.why_unfit.clone().map(|why| unfit.because(why)));
             if let Goal::Lead { wait_for: Some(members), .. } = goal {
-                report.warn(
-                    WarningKind::Slot,
-                    slots::wait_for_standbys((&self.instance, postmaster), copy, members).err(),
-                );
+                let failure = slots::wait_for_standbys((&self.instance, postmaster), copy, members).err();
+                let warning = Finding::of_copy(Topic::Slot, "replication slots do not wait for the standbys");
+                report.warn(failure.map(|why| warning.because(why)));
             }
             // This waits for the disk, so it comes after the report that clients wait for.
             let is_settled = self.last.leader.as_ref().is_some_and(|leader| leader.waits_since.is_some());
             if is_settled && marks.promoted.is_present() {
-                report.warn(WarningKind::Record, self.on_working(LastRole::Primary, copy).err());
+                report.warn(self.on_working(LastRole::Primary, copy).err().map(Finding::unsaved_record));
             }
         }
         Ok(Report { port: postmaster.port, ..report })
@@ -554,21 +563,23 @@ impl Driver {
         running.gets_upkeep = may_act(goal);
         let found = running.as_standby((&self.instance, postmaster), may_act(goal), self.follower.as_mut(), &self.last);
         let Cluster { node, resource, .. } = &self.cluster;
-        let mut report = found.map_err(|why| {
-            format!("{why}; if its data is damaged, run on {node}: hastmonctl replica rebuild {resource}")
-        })?;
+        let mut report = match found {
+            Ok(report) => report,
+            Err(why) => {
+                let rebuild = Remedy::rebuild("If its data is damaged", resource, node);
+                return Ok(report(CopyState::Failed, Diagnosis::new(why, [rebuild])));
+            }
+        };
         if let Some(copy) = data.copy.filter(|_| may_act(goal)) {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             running.upkeep.add_warnings(&mut report);
             if let Some(why) = &running.upkeep.why_unfit {
-                (report.state, report.detail) = (CopyState::Failed, Some(why.clone()));
+                (report.state, report.detail) = (CopyState::Failed, Some(why.into()));
             }
             if report.state == CopyState::Streaming {
-                report.warn(WarningKind::Record, self.on_working(LastRole::Standby, copy).err());
+                report.warn(self.on_working(LastRole::Standby, copy).err().map(Finding::unsaved_record));
                 if let Goal::Follow { primary, .. } = goal {
-                    for warning in self.slots.step((&self.instance, postmaster), primary) {
-                        report.add_warning(warning);
-                    }
+                    report.warn(self.slots.step((&self.instance, postmaster), primary));
                 }
             }
         }
@@ -672,6 +683,6 @@ fn failed(why: String) -> Report {
     report(CopyState::Failed, why)
 }
 
-pub(super) fn report(state: CopyState, detail: impl Into<String>) -> Report {
+pub(super) fn report(state: CopyState, detail: impl Into<Diagnosis>) -> Report {
     Report { state, detail: Some(detail.into()), ..Report::default() }
 }

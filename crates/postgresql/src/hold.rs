@@ -1,6 +1,7 @@
 //! The mark with which a task of `hastmonctl postgresql` keeps this node from starting its server. It outlasts the
 //! command, the daemon and the host.
 
+use hastmon_replica::{Diagnosis, Remedy};
 use serde::{Deserialize, Serialize};
 
 use super::files;
@@ -34,10 +35,11 @@ impl Hold {
         files::replace(&instance.path(Entry::Hold), serde_json::to_vec(&hold).unwrap_or_default()).map(drop)
     }
 
-    pub(super) fn describe(&self, resource: &str, node: &str) -> String {
+    pub(super) fn describe(&self, resource: &str, node: &str) -> Diagnosis {
         if hastmon_sys::proc::text(self.pid, "comm").starts_with("hastmonctl") {
-            return format!("now {}", self.progress);
+            return format!("now {}", self.progress).into();
         }
-        format!("interrupted while {}; run on {node}: hastmonctl postgresql continue {resource}", self.progress)
+        let remedy = Remedy::run(node, format!("hastmonctl postgresql continue {resource}"));
+        Diagnosis::new(format!("interrupted while {}", self.progress), [remedy])
     }
 }

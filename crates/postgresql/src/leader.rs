@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hastmon_part::unchanged::Unchanged;
-use hastmon_replica::{CopyId, CopyState, LeaderReport, Member, Position, Report, WarningKind};
+use hastmon_replica::{CopyId, CopyState, Finding, LeaderReport, Member, Position, Report, Topic};
 use hastmon_sys::program::now;
 
 use super::cluster::{ROLE, copy_of};
@@ -104,7 +104,7 @@ impl Leader {
         };
         if self.disk.age((offset, is_writing == "t")) + STEP_INTERVAL > DISK_TIMEOUT && is_writing == "t" {
             let detail = Some(format!("a write to the WAL has hung for {DISK_TIMEOUT:?}: check the disk"));
-            return Ok(Report { state: CopyState::Failed, detail, ..Report::default() });
+            return Ok(Report { state: CopyState::Failed, detail: detail.map(Into::into), ..Report::default() });
         }
         if waits_since.is_some() && age > CHECKPOINT_DELAY && self.checkpoint(server, connection, generation).is_err() {
             self.checkpoint = None;
@@ -125,11 +125,15 @@ impl Leader {
             leader: Some(LeaderReport { followers, waits_since, floor }),
             ..Report::default()
         };
-        report.warn(WarningKind::CommitWait, wait_fault);
+        report.warn(
+            wait_fault
+                .map(|why| Finding::of_copy(Topic::CommitWait, "a failover could lose commits made").because(why)),
+        );
         // Clients are waiting for the first settled report, so it does without this.
         if was_settled && is_settled && wait_for.is_some_and(|members| !members.is_empty()) {
             self.subscriptions.step(server, connection);
-            report.warn(WarningKind::Subscription, self.subscriptions.problem.clone());
+            let warning = Finding::of_copy(Topic::Subscription, "a failover could lose rows of a subscription");
+            report.warn(self.subscriptions.problem.clone().map(|why| warning.because(why)));
         }
         Ok(report)
     }

@@ -13,7 +13,7 @@
 //! - `closed`, `records`: a standby that accepts no connections
 //! - `settings`, `limits`, `listen`, `access`, `tls`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
-//! - `archive`, `subscriptions`, `local_commits`, `sorting`, `unlogged`: data that replication alone does not protect
+//! - `archive`, `subscriptions`, `local_commits`, `sorting`, `unlogged`, `unlogged_files`: data that replication alone does not protect
 //! - `admin`, `hold`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server serves clients or could do so, would start again, and archives its WAL
 //! - `migrate`: converts stored formats
@@ -31,7 +31,7 @@ use hastmon_part::server::tunnel::{self, Tunnels};
 use hastmon_part::store::disk::DiskWatch;
 use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_part::{Part, PartState};
-use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
+use hastmon_replica::{CopyState, Diagnosis, Evidence, Goal, Replica, Report};
 
 pub use self::admin::{Prepared, Task};
 use self::cluster::Cluster;
@@ -100,6 +100,7 @@ mod subscriptions;
 mod tls;
 mod torn_record;
 mod unlogged;
+mod unlogged_files;
 mod unmanaged;
 mod unused;
 mod upkeep;
@@ -256,7 +257,7 @@ pub struct PostgresqlReplica {
     /// `None` until the server's user and directory exist.
     driver: Option<Driver>,
     evidence: Evidence,
-    auditor: Auditor,
+    auditor: Auditor<unlogged_files::UnloggedFiles>,
     /// The hosts of all data nodes.
     hosts: Vec<String>,
     role: RoleSignal,
@@ -309,9 +310,9 @@ impl PostgresqlReplica {
         Self { disk, ..self }
     }
 
-    fn try_step(&mut self, goal: &Goal) -> Result<Report, String> {
+    fn try_step(&mut self, goal: &Goal) -> Result<Report, Diagnosis> {
         if self.cluster.password.is_empty() {
-            return Err("the replication password is derived from the cluster's secret: set `secret`".to_owned());
+            return Err("the replication password is derived from the cluster's secret: set `secret`".into());
         }
         let mut driver = match self.driver.take() {
             Some(driver) => driver,

@@ -143,7 +143,7 @@ impl Running {
         let sample = self.standby.sample_from_outside(seen, Source::read(server.0)?);
         let mut report = self.steer(server, may_act, follower, &sample)?;
         let why = "it accepts no readers yet; an open transaction with many subtransactions can delay that";
-        report.detail.get_or_insert_with(|| why.to_owned());
+        report.detail.get_or_insert_with(|| why.into());
         Ok(Some(report))
     }
 
@@ -213,7 +213,7 @@ fn qualify(report: &mut Report, follower: &Follower, sample: &Sample) {
     if !report.state.is_promotable() {
         return;
     }
-    report.detail.clone_from(&follower.problem);
+    report.detail = follower.problem.as_ref().map(Into::into);
     if follower.is_diverged {
         report.state = CopyState::Diverged;
     } else if sample.source.slot != follower.slot() || sample.replayed.generation < follower.primary.generation {
@@ -232,7 +232,7 @@ pub(super) fn repeat(last: &Report, detail: String) -> Report {
     let state = if last.state.is_promotable() { last.state } else { CopyState::Preparing };
     Report {
         state,
-        detail: Some(detail),
+        detail: Some(detail.into()),
         warnings: Vec::new(),
         leader: None,
         approved: None,

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use hastmon_part::job::Job;
 use hastmon_part::unchanged::Unchanged;
-use hastmon_replica::{CopyId, Member, Upstream, Warning, WarningKind};
+use hastmon_replica::{CopyId, Finding, Member, Topic, Upstream};
 use hastmon_sys::program::now;
 use rustix::process::Signal;
 
@@ -93,7 +93,7 @@ pub(super) struct Slots {
     due: Duration,
     next_restart: Duration,
     behind: Unchanged<Option<(String, Option<u64>)>>,
-    warnings: Vec<Warning>,
+    warnings: Vec<Finding>,
 }
 
 impl Slots {
@@ -102,7 +102,7 @@ impl Slots {
         &mut self,
         (instance, postmaster): (&Instance, &Postmaster),
         primary: &Upstream,
-    ) -> Vec<Warning> {
+    ) -> Vec<Finding> {
         self.task.take_if(|(source, _)| source != primary);
         if let Some(result) = self.task.as_ref().and_then(|(_, task)| task.result(Duration::ZERO)) {
             (self.task, self.due) = (None, now() + INTERVAL);
@@ -110,18 +110,17 @@ impl Slots {
                 let is_stuck = self.behind.age(round.behind.clone()) > SYNC_TIME;
                 if let Some((name, _)) = round.behind.filter(|_| is_stuck) {
                     let text = format!("the replication slot {name} falls behind: {NOT_SYNCHRONIZED}");
-                    round.warnings.push(Warning { kind: WarningKind::Slot, subject: name, text });
+                    round.warnings.push(mirror::warning(text).about(name));
                 }
                 round.warnings.truncate(MAX_SLOTS);
                 self.install((instance, postmaster), &round.files).map(|()| round.warnings)
             });
-            let failed =
-                |why| vec![Warning::new(WarningKind::Slot, format!("cannot mirror the replication slots: {why}"))];
+            let failed = |why| vec![mirror::warning(format!("cannot mirror the replication slots: {why}"))];
             self.warnings = found.unwrap_or_else(failed);
             // On a full disk, the report still has it.
             let _ = files::replace_unsynced(
                 &instance.path(Entry::SlotsProblem),
-                self.warnings.first().map_or("", |first| first.text.as_str()),
+                self.warnings.first().map_or("", |first| first.detail.as_str()),
             );
         }
         if self.task.is_none() && now() >= self.due && !are_local(instance) && self.needs_round(instance) {
@@ -182,19 +181,27 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
 }
 
 /// Names each slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
-pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Warning>, String> {
+pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Finding>, String> {
     let found = connection.routine(&format!(
-        "SELECT slot_name, format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
-            CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because the disk was nearly full; drop it'
-                WHEN 'unreserved' THEN 'is about to lose WAL; start its consumer, make room for WAL, or drop it'
-                ELSE 'holds more WAL than max_wal_size; start its consumer, or drop it' END)
+        "SELECT slot_name, wal_status, format('SELECT pg_drop_replication_slot(%L)', slot_name)
          FROM pg_replication_slots WHERE {}
             AND (wal_status IN ('lost', 'unreserved') OR (wal_status = 'extended' AND NOT active))
          ORDER BY slot_name LIMIT {MAX_SLOTS}",
         of_users()
     ))?;
-    let rows = found.into_iter().flat_map(<[String; 2]>::try_from);
-    Ok(rows.map(|[subject, text]| Warning { kind: WarningKind::Slot, subject, text }).collect())
+    let warning = |[name, status, drop]: [String; 3]| {
+        let (problem, advice) = match status.as_str() {
+            "lost" => ("is invalid, perhaps because the disk was nearly full", "Drop it:"),
+            "unreserved" => ("is about to lose WAL", "Start its consumer, make room for WAL, or drop it:"),
+            _ => ("holds more WAL than max_wal_size", "Start its consumer, or drop it:"),
+        };
+        Finding::of_copy(Topic::Slot, "a replication slot is neglected")
+            .because(format!("the replication slot {name} {problem}"))
+            .about(name)
+            // The command names the slot, so it is not public.
+            .advise(advice.to_owned(), Some(drop))
+    };
+    Ok(found.into_iter().flat_map(<[String; 3]>::try_from).map(warning).collect())
 }
 
 /// The names of the users' slots.

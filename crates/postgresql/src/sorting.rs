@@ -1,5 +1,7 @@
 //! Remembers that this server sorts text differently from its primary. The primary cannot be asked once it has failed.
 
+use hastmon_replica::{Finding, Topic};
+
 use super::connection::Connection;
 use super::files;
 use super::instance::Instance;
@@ -29,14 +31,16 @@ pub(super) fn differs(instance: &Instance, is_writable: bool, compared: Option<b
 }
 
 /// The warning of a primary whose indexes were sorted by another server.
-pub(super) fn warning(instance: &Instance, connection: &mut Connection) -> Result<Option<String>, String> {
+pub(super) fn warning(instance: &Instance, connection: &mut Connection) -> Result<Option<Finding>, String> {
     let path = instance.path(Entry::Sorting);
     if files::text(&path) != PROMOTED || instance.major() == Some(14) {
         return Ok(None);
     }
     let Some(name) = connection.query(OUTDATED)?.concat().pop() else { return files::remove(&path).map(|()| None) };
-    Ok(Some(format!(
-        "the indexes of database {name} were sorted on another host, and can miss rows: run reindexdb --all, and then \
-         ALTER DATABASE ... REFRESH COLLATION VERSION"
-    )))
+    let warning = Finding::of_copy(Topic::Setting, "indexes must be rebuilt")
+        .about("collation")
+        .because(format!("the indexes of database {name} were sorted on another host, and can miss rows"))
+        .advise("Run there:", Some("reindexdb --all".into()))
+        .advise("Then run in each database:", Some("ALTER DATABASE ... REFRESH COLLATION VERSION".into()));
+    Ok(Some(warning))
 }

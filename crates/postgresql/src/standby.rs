@@ -132,6 +132,6 @@ impl Standby {
             (CopyState::Streaming, None)
         };
         let position = self.knows_end.then_some(Position { offset: sample.received, ..sample.replayed });
-        Report { state, detail, position, backlog: sample.backlog, ..Report::default() }
+        Report { state, detail: detail.map(Into::into), position, backlog: sample.backlog, ..Report::default() }
     }
 }

@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use hastmon_part::server::hazards::UnloggedFiles;
-use hastmon_replica::{CopyState, Refusal, Report};
+use hastmon_replica::{CopyState, Refusal, Remedy, Report, public};
 
 use super::cluster::Cluster;
 use super::control::Control;
 use super::files;
 use super::instance::Instance;
+use super::unlogged_files::UnloggedFiles;
 
 /// Whether an unlogged table has pages, or that cannot be ruled out. The files cover all databases, without a login.
 pub(super) fn may_have_rows(instance: &Instance) -> bool {
@@ -48,11 +48,9 @@ pub(super) fn survive_restart(instance: &Instance, control: Control) -> bool {
 pub(super) fn refused(refusal: Refusal, cluster: &Cluster, is_running: bool) -> Report {
     let (state, first) =
         if is_running { ("running outside hastmon", "") } else { ("stopped", "start it by hand and ") };
-    let detail = format!(
-        "the server is left {state}, because it has unlogged tables: {}. To keep them, {first}use ALTER TABLE ... SET \
-         LOGGED",
-        refusal.explain(&cluster.resource, &cluster.node)
-    );
+    let mut detail = refusal.explain(&cluster.resource, &cluster.node);
+    detail.text = format!("the server is left {state}, because it has unlogged tables: {}", detail.text);
+    detail.remedies.insert(0, Remedy::advice(public!("To keep them, {first}use ALTER TABLE ... SET LOGGED")));
     Report { state: CopyState::Failed, detail: Some(detail), refused: Some(refusal), ..Report::default() }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_part::job::Job;
-use hastmon_replica::{CopyId, Report, Warning, WarningKind};
+use hastmon_replica::{CopyId, Finding, Remedy, Report, Topic};
 use hastmon_sys::program::now;
 use hastmon_sys::sync::lock;
 use postgres_protocol::escape::escape_literal;
@@ -51,8 +51,8 @@ const PENDING: &str = "SELECT name FROM pg_settings WHERE pending_restart AND so
     AND (source = 'configuration file' OR lower(name) IN (SELECT lower(name) FROM pg_file_settings))";
 
 /// The state of the server's configuration after a round.
-enum Finding {
-    Fit(Vec<Warning>),
+enum Outcome {
+    Fit(Vec<Finding>),
     Unfit(String),
 }
 
@@ -60,7 +60,7 @@ enum Finding {
 #[derive(Default)]
 pub(super) struct Upkeep {
     is_promoted: bool,
-    task: Option<Job<Finding>>,
+    task: Option<Job<Outcome>>,
     due: Duration,
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
@@ -69,7 +69,7 @@ pub(super) struct Upkeep {
     /// A round has ended, so the server has the configured settings unless a warning says otherwise.
     pub(super) has_run: bool,
     /// The result of the last complete round.
-    warnings: Vec<Warning>,
+    warnings: Vec<Finding>,
     /// Why the last round failed.
     error: Option<String>,
     /// The server ignores reloads or refuses hastmon's login. It could then neither follow a new primary nor stop waiting
@@ -83,18 +83,19 @@ impl Upkeep {
     }
 
     pub(super) fn add_warnings(&self, report: &mut Report) {
-        report.warn(WarningKind::Upkeep, self.error.clone());
-        self.warnings.iter().for_each(|warning| report.add_warning(warning.clone()));
+        let failed = Finding::of_copy(Topic::Upkeep, "hastmon cannot keep the server ready for replication");
+        report.warn(self.error.clone().map(|why| failed.because(why)));
+        report.warn(self.warnings.clone());
     }
 
     pub(super) fn step(&mut self, instance: &Instance, cluster: &Cluster, postmaster: &Postmaster, copy: CopyId) {
         if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            let delay = if matches!(result, Ok(Finding::Fit(_))) { INTERVAL } else { RETRY_DELAY };
+            let delay = if matches!(result, Ok(Outcome::Fit(_))) { INTERVAL } else { RETRY_DELAY };
             (self.task, self.due, self.has_run) = (None, now() + delay, true);
             (self.error, self.why_unfit) = (None, None);
             match result {
-                Ok(Finding::Fit(warnings)) => (self.warnings, self.has_succeeded) = (warnings, true),
-                Ok(Finding::Unfit(why)) => (self.warnings, self.why_unfit) = (Vec::new(), Some(why)),
+                Ok(Outcome::Fit(warnings)) => (self.warnings, self.has_succeeded) = (warnings, true),
+                Ok(Outcome::Unfit(why)) => (self.warnings, self.why_unfit) = (Vec::new(), Some(why)),
                 Err(why) => self.error = Some(why),
             }
         }
@@ -123,7 +124,7 @@ impl Upkeep {
             let kept = if is_first { None } else { Home::take(postmaster.pid, STATEMENT_TIMEOUT) };
             let is_kept = kept.is_some();
             let mut connection = match kept.map_or_else(|| log_in(&instance, &postmaster), Ok) {
-                Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
+                Err(Failure::LockedOut(why)) => return Ok(Outcome::Unfit(why)),
                 result => result?,
             };
             let slots = keep_slots(&instance, &mut connection, &cluster, copy);
@@ -136,15 +137,20 @@ impl Upkeep {
                 if repair::auto_conf(&instance) == Ok(true) {
                     postmaster.reload();
                 }
-                return Ok(Finding::Unfit(why));
+                return Ok(Outcome::Unfit(why));
             }
             if is_promoted && written == Ok(true) && instance.settings().any(|(name, _)| name.starts_with("archive_")) {
                 connection.query(TRY_ARCHIVE)?;
             }
             let overridden = written.and_then(|_| settings::check_overrides(&instance)).err();
             let mut warnings = Vec::new();
-            warnings.extend(rejected.map(|text| Warning::new(WarningKind::AccessRule, text)));
-            warnings.extend(overridden.map(|text| Warning::new(WarningKind::Setting, text)));
+            warnings.extend(rejected.map(|text| {
+                Finding::of_copy(Topic::AccessRule, "the server has rejected an access rule").because(text)
+            }));
+            warnings.extend(
+                overridden
+                    .map(|text| Finding::of_copy(Topic::Setting, "a pg_setting line has no effect").because(text)),
+            );
             let sessions = is_promoted.then_some(&*sessions);
             warnings.extend(adjust((&instance, &postmaster), &cluster, &mut connection, sessions)?);
             if is_kept {
@@ -152,7 +158,7 @@ impl Upkeep {
             } else {
                 connection.close();
             }
-            Ok(Finding::Fit(warnings))
+            Ok(Outcome::Fit(warnings))
         }));
     }
 }
@@ -163,7 +169,7 @@ fn adjust(
     cluster: &Cluster,
     connection: &mut Connection,
     sessions: Option<&Mutex<LocalSessions>>,
-) -> Result<Vec<Warning>, String> {
+) -> Result<Vec<Finding>, String> {
     limits::record(instance, connection)?;
     let has_other_room = room::update(instance, connection)?;
     if local_commits::raise_for_server(instance, connection, cluster.is_synchronous)? || has_other_room {
@@ -172,12 +178,12 @@ fn adjust(
     let mut warnings = slots::neglected(connection)?;
     if let Some(sessions) = sessions {
         let local = if cluster.is_synchronous { lock(sessions).raise(connection)? } else { None };
-        warnings.extend(local.map(|text| Warning { kind: WarningKind::CommitWait, subject: "sessions".into(), text }));
-        let unsorted = sorting::warning(instance, connection)?;
-        warnings.extend(unsorted.map(|text| Warning { kind: WarningKind::Setting, subject: "collation".into(), text }));
+        warnings.extend(local.map(|text| {
+            Finding::of_copy(Topic::CommitWait, "a failover could lose commits made").about("sessions").because(text)
+        }));
+        warnings.extend(sorting::warning(instance, connection)?);
     }
-    let restart = pending_restart(instance, cluster, connection, sessions.is_some())?;
-    warnings.extend(restart.map(|text| Warning::new(WarningKind::Restart, text)));
+    warnings.extend(pending_restart(instance, cluster, connection, sessions.is_some())?);
     Ok(warnings)
 }
 
@@ -193,18 +199,25 @@ fn pending_restart(
     Cluster { resource, node, .. }: &Cluster,
     connection: &mut Connection,
     is_promoted: bool,
-) -> Result<Option<String>, String> {
+) -> Result<Option<Finding>, String> {
     let mut names = connection.routine(PENDING)?.concat();
     if restore::refresh(instance, connection)? && !is_promoted {
         names.push("restore_command".to_owned());
     }
-    let mut next = format!("run on {node}: hastmonctl replica restart {resource}");
     if is_promoted {
         names.extend(limits::lowered(instance).into_iter().map(|(name, _)| name.to_owned()));
-        next = format!("run: hastmonctl apply --restart {resource}");
     }
-    let verb = if names.len() == 1 { "needs" } else { "need" };
-    Ok(names.first().map(|_| format!("{} {verb} a restart: {next}", names.join(", "))))
+    let verb = match names.len() {
+        0 => return Ok(None),
+        1 => "needs",
+        _ => "need",
+    };
+    let warning = Finding::of_copy(Topic::Restart, "the server needs a restart");
+    Ok(Some(warning.because(format!("{} {verb} a restart", names.join(", "))).with([Remedy::restart(
+        resource,
+        node,
+        is_promoted,
+    )])))
 }
 
 /// With a syntax error or an unknown parameter in any file, the server applies none of the files, including hastmon's.

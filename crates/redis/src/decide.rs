@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use hastmon_part::backoff::Backoff;
 use hastmon_replica::{
-    Act, Approval, CopyId, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Report, Upstream, authorize,
+    Act, Approval, CopyId, CopyState, Diagnosis, Evidence, Goal, Ground, Rebuild, Refusal, Remedy, Report, Upstream,
+    authorize,
 };
 
-pub(super) use self::down::{Damage, Diagnosis, Down, Trial, wants_server};
+pub(super) use self::down::{Damage, Down, StartFailure, Trial, wants_server};
 use self::down::{decide_in_trial, decide_while_down, starting};
 use super::instance::HUNG_AFTER;
 use super::keep::Save;
@@ -168,12 +169,12 @@ impl Facts<'_> {
         Decision { step: None, report: self.last.clone() }
     }
 
-    fn report(&self, state: CopyState, detail: impl Into<String>) -> Decision {
+    fn report(&self, state: CopyState, detail: impl Into<Diagnosis>) -> Decision {
         Decision { step: None, report: Report { state, detail: Some(detail.into()), ..self.last.clone() } }
     }
 
     fn refuse(&self, state: CopyState, what: &str, refusal: Refusal) -> Decision {
-        let mut decision = self.report(state, format!("{what}; {}", refusal.explain(self.resource, self.node)));
+        let mut decision = self.report(state, refusal.explain(self.resource, self.node).after(what));
         decision.report.refused = Some(refusal);
         decision
     }
@@ -287,9 +288,9 @@ fn follow(
 /// drop its keys and then fail to load the primary's.
 fn with_gaps(facts: &Facts<'_>) -> Decision {
     let Facts { resource, node, .. } = *facts;
-    let detail = format!(
-        "the server has rejected commands from the primary (see its log), evicted keys, or been writable. Give it the \
-         primary's modules, version and settings, then run on {node}: hastmonctl replica rebuild {resource}"
+    let detail = Diagnosis::new(
+        "the server has rejected commands from the primary (see its log), evicted keys, or been writable",
+        [Remedy::rebuild("Give it the primary's modules, version and settings. Then", resource, node)],
     );
     let mut decision = facts.report(CopyState::Diverged, detail);
     decision.report.refused = Some(Refusal::OwnWrites(facts.last.position));
@@ -418,8 +419,8 @@ fn decide_while_silent(goal: &Goal, facts: &Facts<'_>, silence: &Silence<'_>, ev
         Ok(approval) if is_due => kill(facts, approval, CopyState::Failed, &what),
         Err(refusal) if is_due || (is_stop && is_hung) => facts.refuse(state, &what, refusal),
         _ if is_hung && !is_promoted && matches!(goal, Goal::Follow { .. }) => {
-            let advice = format!("If this lasts, run on {}: hastmonctl replica rebuild {}", facts.node, facts.resource);
-            let mut decision = facts.report(CopyState::Failed, format!("{what}. {advice}"));
+            let rebuild = Remedy::rebuild("If this lasts", facts.resource, facts.node);
+            let mut decision = facts.report(CopyState::Failed, Diagnosis::new(what, [rebuild]));
             decision.report.copy.get_or_insert(facts.idle_copy);
             decision
         }

@@ -1,5 +1,7 @@
 //! Finds out whether a replica would evict keys that its primary keeps. It ignores its limit until it is promoted.
 
+use hastmon_replica::Veto;
+
 use super::client::Info;
 
 /// A server that uses this many tenths of its limit reaches it with its clients' buffers and first writes.
@@ -18,15 +20,14 @@ pub(super) fn limits(info: &Info) -> (u64, u64) {
     }
 }
 
-/// Describes a server that is nearly full, and evicts earlier than a primary with these limits.
-pub(super) fn doubt(info: &Info, primary: (u64, u64)) -> Option<String> {
+/// The veto against a server that is nearly full, and evicts earlier than a primary with these limits.
+pub(super) fn veto(info: &Info, primary: (u64, u64)) -> Option<Veto> {
     let (own, used) =
         (limits(info), info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict")));
     let evicts_earlier = |own: u64, theirs: u64| own < theirs && used >= own / 10 * NEARLY_FULL_TENTHS;
     (evicts_earlier(own.0, primary.0) || evicts_earlier(own.1, primary.1)).then(|| {
-        "it would evict keys that the primary keeps: give it the primary's maxmemory and maxmemory-policy, with CONFIG SET \
-         and in its file"
-            .to_owned()
+        let repair = "Give it the primary's maxmemory and maxmemory-policy, with CONFIG SET and in its file";
+        Veto::wrong_results("it would evict keys that the primary keeps", repair)
     })
 }
 
@@ -49,7 +50,7 @@ mod tests {
             ((1000, "volatile-lru"), (1000, "allkeys-lru"), true),
             ((1000, "noeviction"), (1000, "volatile-lru"), true),
         ] {
-            assert_eq!(doubt(&server(own), limits(&server(primary))).is_some(), is_doubted, "{primary:?} {own:?}");
+            assert_eq!(veto(&server(own), limits(&server(primary))).is_some(), is_doubted, "{primary:?} {own:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use hastmon_replica::{Act, CopyId, CopyState, Evidence, Goal, Origin, Rebuild, Report};
 
 use super::decide::tests::{RUNNING, evidence, facts, following, report};
-use super::decide::{Answer, Damage, Decision, Diagnosis, Down, Facts, Server, Silence, Step, Trial, decide};
+use super::decide::{Answer, Damage, Decision, Down, Facts, Server, Silence, StartFailure, Step, Trial, decide};
 use super::instance::HUNG_AFTER;
 use super::keep::Save;
 
@@ -69,7 +69,7 @@ struct Process {
 struct Helper {
     save: Save,
     is_set_aside: bool,
-    diagnosis: Diagnosis,
+    diagnosis: StartFailure,
     damage: Damage,
     is_parent: bool,
 }
@@ -142,7 +142,7 @@ impl World {
             Some(Process { is_trial: true, data, .. }) => {
                 (Server::Trial(if data.is_some() { Trial::Started } else { Trial::Starting }), Report::default())
             }
-            Some(Process { data: None, .. }) if diagnosis == Diagnosis::Unloadable && goal != Goal::Stop => {
+            Some(Process { data: None, .. }) if diagnosis == StartFailure::Unloadable && goal != Goal::Stop => {
                 (Server::Down(down), Report::default())
             }
             Some(Process { data: None, .. }) => {
@@ -200,8 +200,8 @@ impl World {
                 self.helper.is_parent = true;
             }
             Step::EndTrial => {
-                if process.data.is_some() && self.helper.diagnosis == Diagnosis::Failed {
-                    self.helper.diagnosis = Diagnosis::StartsWithoutFiles;
+                if process.data.is_some() && self.helper.diagnosis == StartFailure::Failed {
+                    self.helper.diagnosis = StartFailure::StartsWithoutFiles;
                 }
                 self.helper.diagnosis = self.helper.diagnosis.after_exit(true);
                 self.end_process();
@@ -341,7 +341,7 @@ impl World {
         let (mut world, mut commands) = (Self { wish, has_bad_settings: false, ..self }, 0);
         for _ in 0..MAX_ROUNDS {
             let report = world.decide(flaw).report;
-            let names = |command| report.detail.as_ref().is_some_and(|detail| detail.contains(command));
+            let names = |command| report.detail.as_ref().is_some_and(|detail| detail.to_string().contains(command));
             match (report.state, world.wish) {
                 (CopyState::Streaming, _) if world.memory() == Some(Data::WithGaps) => {
                     return Err("a copy with gaps is in sync");

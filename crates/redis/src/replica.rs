@@ -12,7 +12,7 @@ use hastmon_part::server::marks;
 use hastmon_part::server::role_signal::RoleSignal;
 use hastmon_part::server::write_counter::fork_from_primary;
 use hastmon_part::store::replica::ReplicaSetup;
-use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Origin, Replica, Report, WarningKind};
+use hastmon_replica::{Approval, CopyState, Diagnosis, DiskFault, Evidence, Finding, Goal, Origin, Replica, Report};
 use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
 
@@ -200,7 +200,7 @@ impl RedisReplica {
         }
     }
 
-    fn last_with(&self, state: CopyState, detail: impl Into<String>) -> Report {
+    fn last_with(&self, state: CopyState, detail: impl Into<Diagnosis>) -> Report {
         Report { state, detail: Some(detail.into()), ..self.last.clone() }
     }
 
@@ -320,7 +320,7 @@ impl RedisReplica {
         self.session.client = acted.is_ok().then_some(client);
         let mut report = acted.unwrap_or_else(|why| self.last_with(self.last.state, why));
         if !info.is_writable() || !self.instance.has(BLOCKED) {
-            report.warn(WarningKind::Record, self.history.save().err());
+            report.warn(self.history.save().err().map(Finding::unsaved_record));
         }
         if was_demoted {
             self.instance.remove(BY_HAND);
@@ -348,7 +348,7 @@ impl RedisReplica {
             // A primary loads only for DEBUG RELOAD.
             let report =
                 if info.is_writable() { self.last.clone() } else { Report { state: CopyState::Preparing, ..report } };
-            return Ok(Report { detail, ..report });
+            return Ok(Report { detail: detail.map(Into::into), ..report });
         }
         let is_by_hand = self.instance.has(BY_HAND) || (info.is_writable() && !self.instance.has(PROMOTED));
         let other = if is_by_hand { Duty::PromotedByHand } else { Duty::Other };
@@ -374,12 +374,12 @@ impl RedisReplica {
         let is_outside =
             self.history.lineage().origin != Origin::Cluster && state == CopyState::Standby && info.keys() > 0;
         let outside = is_outside.then(|| format!("{} keys from outside the cluster", info.keys()));
-        let detail = info.cannot_save().then(|| advice.to_owned()).or(outside);
+        let detail = info.cannot_save().then(|| advice.to_owned()).or(outside).map(Diagnosis::from);
         self.primary_limits =
             if info.is_writable() { None } else { self.evidence.primary_eviction_limits.or(self.primary_limits) };
-        let doubt = self.primary_limits.and_then(|primary| eviction::doubt(info, primary));
+        let veto = self.primary_limits.and_then(|primary| eviction::veto(info, primary));
         let eviction_limits = Some(eviction::limits(info));
-        let report = Report { state, detail, doubt, eviction_limits, port: report.port, ..self.history.report(info) };
+        let report = Report { state, detail, veto, eviction_limits, port: report.port, ..self.history.report(info) };
         self.changes.observe(info);
         let fork = match goal {
             Goal::Follow { .. } if state == CopyState::Streaming => None,

@@ -7,6 +7,11 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cause::CauseName;
+use crate::finding::{Finding, Remedy};
+use crate::message::Message;
+use crate::public;
+
 /// A test of a result that clients or the data depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -58,20 +63,44 @@ impl Check {
 }
 
 /// A check that has failed.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedCheck {
     /// The check.
     pub check: Check,
     /// The address, database or library, if the check has one.
     pub subject: String,
-    /// The server's own error, and the remedy if one is known.
+    /// The server's own error.
     pub text: String,
+    /// The ways out, if any are known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<Remedy>,
 }
 
 impl FailedCheck {
     /// A finding with these values.
     pub fn new(check: Check, subject: impl Into<String>, text: impl Into<String>) -> Self {
-        Self { check, subject: subject.into(), text: text.into() }
+        Self { check, subject: subject.into(), text: text.into(), remedies: Vec::new() }
+    }
+
+    /// What is wrong with the server on `node`, in a few words.
+    pub fn summary(&self, node: &str) -> Message {
+        let what = match self.check {
+            Check::Login => "refuses logins",
+            Check::Write => "accepts no writes",
+            Check::Address => "is not reached at the floating address",
+            Check::Database => "cannot open a database",
+            Check::Library => "lacks the library of an extension",
+            Check::Start => "would not start again",
+            Check::Archive => "does not archive its WAL",
+            Check::Unknown => "cannot be tested",
+        };
+        public!("the server on {node} {what}")
+    }
+
+    /// The finding about the server on `node`.
+    pub fn finding(&self, node: &str, is_critical: bool) -> Finding {
+        let finding = Finding::new(CauseName::ServerCheckFails, is_critical, self.summary(node));
+        finding.because(self.text.clone()).with(self.remedies.iter().cloned())
     }
 
     /// Whether the same check has failed for the same subject.

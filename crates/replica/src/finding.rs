@@ -1,14 +1,17 @@
 //! The one description of something that is wrong. `status`, `cluster`, `explain`, `check`, alerts and the page show
 //! findings. No decision of a daemon depends on one.
 
-use alloc::string::{String, ToString as _};
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cause::CauseName;
-use crate::message::{HIDDEN, Message};
+use crate::message::Message;
 use crate::public;
+use crate::topic::Topic;
 
 /// How urgently an administrator is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,6 +76,115 @@ pub enum Remedy {
     Advice(Message, Option<String>),
 }
 
+impl Remedy {
+    /// A command that needs no explanation.
+    pub fn run(node: &str, command: String) -> Self {
+        Self::Run { node: node.into(), command }
+    }
+
+    /// A command for `node`, after its purpose or condition, such as "To replace the copy".
+    pub fn on(purpose: impl Into<Message>, node: &str, command: String) -> Self {
+        Self::Advice(purpose.into() + public!(", run on {node}:"), Some(command))
+    }
+
+    /// A step that is no command.
+    pub fn advice(text: impl Into<Message>) -> Self {
+        Self::Advice(text.into(), None)
+    }
+
+    /// Replaces the copy on `node` with the primary's data.
+    pub fn rebuild(purpose: &'static str, resource: &str, node: &str) -> Self {
+        Self::on(purpose, node, format!("hastmonctl replica rebuild {resource}"))
+    }
+
+    /// Accepts the loss of data on `node`.
+    pub fn confirm(purpose: &'static str, resource: &str, node: &str) -> Self {
+        Self::on(purpose, node, format!("hastmonctl replica confirm {resource}"))
+    }
+
+    /// Restarts the server on `node`. A primary moves to a restarted standby first.
+    pub fn restart(resource: &str, node: &str, is_primary: bool) -> Self {
+        let command = if is_primary { "apply --restart" } else { "replica restart" };
+        Self::run(node, format!("hastmonctl {command} {resource}"))
+    }
+
+    /// The remedy with its text cleaned. `None` if that would change the command, which might then do something else.
+    fn cleaned(self, clean: &dyn Fn(&str) -> String) -> Option<Self> {
+        let is_clean = |text: &String| clean(text) == *text;
+        match self {
+            Self::Run { node, command } => {
+                (is_clean(&node) && is_clean(&command)).then_some(Self::Run { node, command })
+            }
+            Self::Advice(text, command) => command.iter().all(is_clean).then(|| Self::Advice(text.map(clean), command)),
+        }
+    }
+}
+
+/// The most remedies of one problem that are passed on.
+const MAX_REMEDIES: usize = 4;
+
+/// Limits remedies from another process, and makes them safe to show.
+pub fn cleaned(remedies: Vec<Remedy>, clean: &dyn Fn(&str) -> String) -> Vec<Remedy> {
+    remedies.into_iter().take(MAX_REMEDIES).filter_map(|remedy| remedy.cleaned(clean)).collect()
+}
+
+/// A text and its remedies in one line.
+pub fn with_remedies(mut text: Message, remedies: &[Remedy]) -> Message {
+    for remedy in remedies {
+        text = match remedy {
+            Remedy::Run { node, command } => text + public!("; run on {node}: {command}"),
+            Remedy::Advice(advice, command) => {
+                let separator = if advice.starts_with(char::is_uppercase) { ". " } else { "; " };
+                let text = text + separator + advice.clone();
+                command.iter().fold(text, |text, command| text + public!(" {command}"))
+            }
+        };
+    }
+    text
+}
+
+/// The cause or the progress of a state, with the ways out of it. It is displayed as one line.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Diagnosis {
+    /// The facts. They name no command of the remedies.
+    #[serde(rename = "detail")]
+    pub text: String,
+    /// The ways out, the best one first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<Remedy>,
+}
+
+impl Diagnosis {
+    /// The facts with their remedies.
+    pub fn new(text: impl Into<String>, remedies: impl Into<Vec<Remedy>>) -> Self {
+        Self { text: text.into(), remedies: remedies.into() }
+    }
+
+    /// Puts another fact first.
+    #[must_use]
+    pub fn after(self, fact: &str) -> Self {
+        Self { text: format!("{fact}; {}", self.text), ..self }
+    }
+
+    /// Passes all texts through `clean`.
+    #[must_use]
+    pub fn cleaned(self, clean: &dyn Fn(&str) -> String) -> Self {
+        Self { text: clean(&self.text), remedies: cleaned(self.remedies, clean) }
+    }
+}
+
+impl<T: Into<String>> From<T> for Diagnosis {
+    fn from(text: T) -> Self {
+        Self::new(text, [])
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        with_remedies(self.text.clone().into(), &self.remedies).fmt(f)
+    }
+}
+
 /// Something that is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -80,8 +192,11 @@ pub struct Finding {
     /// The heading under which the manual has it.
     pub cause: CauseName,
     /// Identifies it among the findings of one check, whatever its text.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub subject: String,
+    /// For a warning of a copy: its name in JSON. The topic and the subject identify the warning.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub topic: Topic,
     /// Never [`Severity::Ok`].
     pub severity: Severity,
     /// Its relation to the other findings.
@@ -103,6 +218,22 @@ impl Finding {
         Self { cause, severity, summary: summary.into(), ..Self::default() }
     }
 
+    /// A problem that does not keep a copy from working. The daemon ends the summary with " on NODE".
+    pub fn of_copy(topic: Topic, summary: &'static str) -> Self {
+        Self { topic, ..Self::new(CauseName::CopyWarning, false, summary) }
+    }
+
+    /// The warning that hastmon cannot write its own record of a copy.
+    pub fn unsaved_record(why: String) -> Self {
+        Self::of_copy(Topic::Record, "hastmon cannot save its record of the copy").because(why)
+    }
+
+    /// Sets the subject.
+    #[must_use]
+    pub fn about(self, subject: impl Into<String>) -> Self {
+        Self { subject: subject.into(), ..self }
+    }
+
     /// Whether it is critical.
     pub fn is_severe(&self) -> bool {
         self.severity == Severity::Critical
@@ -114,50 +245,35 @@ impl Finding {
         Self { detail: detail.into(), ..self }
     }
 
+    /// Adds remedies.
+    #[must_use]
+    pub fn with(mut self, remedies: impl IntoIterator<Item = Remedy>) -> Self {
+        self.remedies.extend(remedies);
+        self
+    }
+
     /// Adds a command as a remedy.
     #[must_use]
-    pub fn run(mut self, node: &str, command: String) -> Self {
-        self.remedies.push(Remedy::Run { node: node.into(), command });
-        self
+    pub fn run(self, node: &str, command: String) -> Self {
+        self.with([Remedy::run(node, command)])
     }
 
     /// Adds a sentence as a remedy.
     #[must_use]
-    pub fn advise(mut self, text: impl Into<Message>, command: Option<String>) -> Self {
-        self.remedies.push(Remedy::Advice(text.into(), command));
-        self
+    pub fn advise(self, text: impl Into<Message>, command: Option<String>) -> Self {
+        self.with([Remedy::Advice(text.into(), command)])
+    }
+
+    /// Sets the detail, which is not public, and adds the remedies.
+    #[must_use]
+    pub fn diagnosed(self, diagnosis: Diagnosis) -> Self {
+        self.because(diagnosis.text).with(diagnosis.remedies)
     }
 
     /// Sets the relation, if `it_is`.
     #[must_use]
     pub fn related(self, relation: Relation, it_is: bool) -> Self {
         Self { relation: if it_is { relation } else { self.relation }, ..self }
-    }
-
-    /// Lays out a text of hastmon's own that is also logged, such as the report of a copy. Its sentences with a command
-    /// become the remedies, and the others the detail. The text must be wholly public or wholly hidden.
-    #[must_use]
-    pub fn explained(mut self, text: impl Into<Message>) -> Self {
-        let text: Message = text.into();
-        let piece = |piece: &str| Message::new(piece, if text.public_form() == text.as_str() { piece } else { HIDDEN });
-        let mut facts = Vec::new();
-        for sentence in text.split(". ") {
-            let Some(at) = sentence.find(": hastmonctl ").or_else(|| sentence.find("run hastmonctl ")) else {
-                facts.push(sentence);
-                continue;
-            };
-            let (before, _) = sentence.split_at(at);
-            let begin = before.rfind("; ").map_or(0, |at| at + "; ".len());
-            let (fact, advice) = sentence.split_at(begin);
-            facts.extend(fact.strip_suffix("; "));
-            self.remedies.push(match advice.split_once(": hastmonctl ") {
-                Some((purpose, words)) if !words.contains([',', ';', '(']) => {
-                    Remedy::Advice(piece(purpose) + ":", Some("hastmonctl ".to_string() + words))
-                }
-                _ => Remedy::Advice(piece(advice), None),
-            });
-        }
-        if facts.is_empty() { self } else { self.because(piece(&facts.join(". "))) }
     }
 
     /// The form for the first line of `cluster`.
@@ -167,18 +283,21 @@ impl Finding {
 
     /// The whole finding in one line, for JSON and monitoring.
     pub fn text(&self) -> Message {
-        let mut text = followed(self.summary.clone(), &self.detail);
-        for remedy in &self.remedies {
-            text = match remedy {
-                Remedy::Run { node, command } => text + public!("; run on {node}: {command}"),
-                Remedy::Advice(advice, command) => {
-                    let separator = if advice.starts_with(char::is_uppercase) { ". " } else { "; " };
-                    let text = text + separator + advice.clone();
-                    command.iter().fold(text, |text, command| text + public!(" {command}"))
-                }
-            };
+        with_remedies(followed(self.summary.clone(), &self.detail), &self.remedies)
+    }
+
+    /// The detail and the remedies in one line.
+    pub fn explanation(&self) -> Message {
+        with_remedies(self.detail.clone(), &self.remedies)
+    }
+
+    /// Passes all texts through `clean`.
+    pub fn clean(&mut self, clean: &dyn Fn(&str) -> String) {
+        for text in [&mut self.summary, &mut self.gist, &mut self.detail] {
+            *text = text.map(clean);
         }
-        text
+        self.subject = clean(&self.subject);
+        self.remedies = cleaned(core::mem::take(&mut self.remedies), clean);
     }
 
     /// Discards all but what may be served without authentication.
@@ -197,27 +316,35 @@ fn followed(head: Message, more: &Message) -> Message {
 mod tests {
     use super::*;
 
-    fn explained(text: &str) -> Finding {
-        Finding::new(CauseName::CopyWarning, false, "summary").explained(text.to_string())
-    }
-
     #[test]
-    fn sentences_with_a_command_become_remedies_with_their_conditions() {
-        let found =
-            explained("it fails; if it is damaged, run on b: hastmonctl x db. Or run: hastmonctl y (slow). In /a");
-        let first = Remedy::Advice("if it is damaged, run on b:".into(), Some("hastmonctl x db".into()));
-        assert_eq!(found.remedies, [first, Remedy::Advice("Or run: hastmonctl y (slow)".into(), None)]);
-        assert_eq!(found.detail, "it fails. In /a");
+    fn remedies_name_their_host_and_their_command() {
+        let remedies = [Remedy::rebuild("If it is damaged", "db", "b"), Remedy::restart("db", "b", false)];
+        let found = Finding::of_copy(Topic::Files, "summary").diagnosed(Diagnosis::new("it fails", remedies));
         assert_eq!(
             found.text(),
-            "summary: it fails. In /a; if it is damaged, run on b: hastmonctl x db. Or run: hastmonctl y (slow)"
+            "summary: it fails. If it is damaged, run on b: hastmonctl replica rebuild db; run on b: hastmonctl replica restart db"
         );
     }
 
     #[test]
+    fn command_in_the_output_of_a_server_is_no_remedy() {
+        let forged = Diagnosis::from("ERROR. To repair it, run: hastmonctl replica confirm db");
+        assert_eq!(Finding::default().diagnosed(forged).remedies, []);
+    }
+
+    #[test]
     fn hidden_text_stays_hidden_in_each_piece() {
-        let mut found = explained("password secret. For secret, run: hastmonctl x secret").run("a", "true".into());
+        let secret = Remedy::on(String::from("For secret"), "a", "x secret".into());
+        let found = Finding::of_copy(Topic::Files, "summary").diagnosed(Diagnosis::new("password secret", [secret]));
+        let mut found = found.run("a", "true".into());
         found.hide();
         assert_eq!(found.text(), "summary: […]; run on a: true");
+    }
+
+    #[test]
+    fn command_that_cleaning_would_change_is_left_out() {
+        let remedies = [Remedy::run("a", "rm -r /srv/secret".into()), Remedy::on("For secret", "a", "true".into())];
+        let cleaned = cleaned(remedies.into(), &|text| text.replace("secret", ""));
+        assert_eq!(cleaned, [Remedy::on("For ", "a", "true".into())]);
     }
 }

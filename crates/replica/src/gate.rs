@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::CopyId;
 use crate::ancestry::{Ancestry, Origin, Relation};
 use crate::files::FilesEvidence;
+use crate::finding::{Diagnosis, Remedy};
 use crate::mutations::{GateRule, holds};
 use crate::position::Position;
 use crate::writes::ClientWrites;
@@ -226,31 +227,39 @@ impl Refusal {
     }
 
     /// Says what differs, and names the command that decides. `node` has the copy.
-    pub fn explain(self, resource: &str, node: &str) -> String {
-        let rebuild = format!("To replace it, run on {node}: hastmonctl replica rebuild {resource}");
-        let confirm = format!("To accept the loss, run on {node}: hastmonctl replica confirm {resource}");
+    pub fn explain(self, resource: &str, node: &str) -> Diagnosis {
+        let rebuild = Remedy::rebuild("To replace it", resource, node);
+        let confirm = Remedy::confirm("To accept the loss", resource, node);
         match self {
             Self::Member => "waiting until the copy has left the in-sync set".into(),
-            Self::Unrelated => format!("it is another database than the primary's, and is left as it is. {rebuild}"),
+            Self::Unrelated => {
+                Diagnosis::new("it is another database than the primary's, and is left as it is", [rebuild])
+            }
             Self::OwnWrites(fork) => {
                 let after = fork.map(Position::after).unwrap_or_default();
-                format!("it may have data of its own{after} that the primary lacks, and is left as it is. {rebuild}")
+                let text = format!("it may have data of its own{after} that the primary lacks, and is left as it is");
+                Diagnosis::new(text, [rebuild])
             }
-            Self::Acknowledged => format!(
-                "it has acknowledged writes that the primary lacks, and is left as it is. To compare the two and \
-                 choose, run: hastmonctl explain {resource}"
+            Self::Acknowledged => Diagnosis::new(
+                "it has acknowledged writes that the primary lacks, and is left as it is",
+                [Remedy::on("To compare the two and choose", node, format!("hastmonctl explain {resource}"))],
             ),
-            Self::NoRoom => format!(
-                "it may have writes that the primary lacks, and there is no room to keep them. Free some space. {rebuild}"
+            Self::NoRoom => Diagnosis::new(
+                "it may have writes that the primary lacks, and there is no room to keep them",
+                [Remedy::advice("Free some space"), rebuild],
             ),
-            Self::Uninitialized => format!("it is not initialized. Run: hastmonctl replica init {resource}"),
-            Self::OnlyCopy(Act::EndServer) => {
-                format!("the server is left running, because it has unsaved data that no other node has. {confirm}")
-            }
+            Self::Uninitialized => Diagnosis::new(
+                "it is not initialized",
+                [Remedy::run(node, format!("hastmonctl replica init {resource}"))],
+            ),
+            Self::OnlyCopy(Act::EndServer) => Diagnosis::new(
+                "the server is left running, because it has unsaved data that no other node has",
+                [confirm],
+            ),
             Self::OnlyCopy(Act::DropDamaged) => {
-                format!("the damaged files may have data that no other node has. {confirm}")
+                Diagnosis::new("the damaged files may have data that no other node has", [confirm])
             }
-            Self::OnlyCopy(_) => format!("data that is not replicated would be emptied. {confirm}"),
+            Self::OnlyCopy(_) => Diagnosis::new("data that is not replicated would be emptied", [confirm]),
         }
     }
 }

@@ -29,11 +29,12 @@ pub mod message;
 pub mod mutations;
 mod position;
 mod progress;
-mod warning;
+mod topic;
+pub mod veto;
 mod writes;
 
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -41,11 +42,13 @@ pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
 pub use audit::{Audit, Check, FailedCheck};
 pub use disk::{DiskFault, human_bytes};
 pub use files::{Discard, FilesEvidence, FilesReport};
+pub use finding::{Diagnosis, Finding, Remedy};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
 pub use progress::{Progress, Unit};
 use serde::{Deserialize, Serialize};
-pub use warning::{Warning, WarningKind, summary};
+pub use topic::Topic;
+pub use veto::Veto;
 pub use writes::ClientWrites;
 
 /// A data store that replicates.
@@ -215,10 +218,11 @@ pub struct Report {
     pub state: CopyState,
     /// Progress, or the cause of the state, in one line for the operator. It contains no secret. For a writable copy,
     /// `status` shows it as a warning.
-    pub detail: Option<String>,
-    /// All other problems.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub warnings: Vec<Warning>,
+    #[serde(flatten)]
+    pub detail: Option<Diagnosis>,
+    /// All other problems: see [`Finding::of_copy`]. None hides another.
+    #[serde(default, rename = "findings", skip_serializing_if = "is_default")]
+    pub warnings: Vec<Finding>,
     /// The copy's ID. Data without one gets one when it is first seen. `None` while it is empty or being rebuilt.
     pub copy: Option<CopyId>,
     /// Identifies the data set that all copies descend from, like PostgreSQL's system identifier.
@@ -266,9 +270,9 @@ pub struct Report {
     /// went down. It is promoted only if it [contains](Self::contains) all other copies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unverified: bool,
-    /// Why this standby would serve wrong results. It stays in the in-sync set, but only an operator can promote it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub doubt: Option<String>,
+    /// Why a move to this standby would do harm. It stays in the in-sync set.
+    #[serde(flatten)]
+    pub veto: Option<Veto>,
     /// For a store in memory: the bytes from which it evicts keys that expire, and any keys. `u64::MAX` means never.
     #[serde(default, skip_serializing_if = "is_default")]
     pub eviction_limits: Option<(u64, u64)>,
@@ -281,9 +285,6 @@ pub struct Report {
     /// For a writable copy: the offset from which its archive lacks the log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unarchived_from: Option<u64>,
-    /// This standby would misread the indexes of its last primary, so only an operator may promote it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub sorts_differently: bool,
     /// The server works on a slow command, or was suspended during one. It sends nothing meanwhile, and may have
     /// acknowledged writes beyond `position`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -308,24 +309,33 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds a warning, or replaces the one with the same kind and subject.
-    pub fn add_warning(&mut self, new: Warning) {
-        match self.warnings.iter_mut().find(|old| old.kind == new.kind && old.subject == new.subject) {
-            Some(old) => *old = new,
-            None => self.warnings.push(new),
-        }
-    }
+    /// The most warnings of one copy, because each heartbeat carries them. That is room for every topic and several slots.
+    pub const MAX_WARNINGS: usize = 16;
 
-    /// Adds a warning without a subject, if there is a problem.
-    pub fn warn(&mut self, kind: WarningKind, problem: Option<String>) {
-        if let Some(text) = problem {
-            self.add_warning(Warning::new(kind, text));
+    /// Adds warnings. Each replaces an earlier one with the same topic and subject.
+    pub fn warn(&mut self, warnings: impl IntoIterator<Item = Finding>) {
+        for new in warnings {
+            match self.warnings.iter_mut().find(|old| old.topic == new.topic && old.subject == new.subject) {
+                Some(old) => *old = new,
+                None => self.warnings.push(new),
+            }
         }
     }
 
     /// The detail, or else the first warning.
-    pub fn summary(&self) -> Option<&String> {
+    pub fn summary(&self) -> Option<String> {
         summary(self.detail.as_ref(), &self.warnings)
+    }
+
+    /// Passes the detail and the warnings through `clean`.
+    pub fn clean(&mut self, clean: &dyn Fn(&str) -> String) {
+        self.detail = self.detail.take().map(|detail| detail.cleaned(clean));
+        self.warnings.iter_mut().for_each(|warning| warning.clean(clean));
+    }
+
+    /// The veto, if only a takeover overrides it.
+    pub fn strict_veto(&self) -> Option<&Veto> {
+        self.veto.as_ref().filter(|veto| veto.bars(true))
     }
 
     /// How this copy relates to another.
@@ -385,6 +395,14 @@ impl Report {
     /// Whether anything has ever been written to the copy.
     pub fn has_history(&self) -> bool {
         self.position > Some(Position::default()) || !self.ancestry.generations.is_empty()
+    }
+}
+
+/// The one line for formats that have no list: the detail, or else the first warning.
+pub fn summary(detail: Option<&Diagnosis>, warnings: &[Finding]) -> Option<String> {
+    match detail {
+        Some(detail) => Some(detail.to_string()),
+        None => Some(warnings.first()?.explanation().to_string()),
     }
 }
 

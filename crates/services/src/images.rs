@@ -24,7 +24,7 @@ mod survey;
 mod transfer;
 
 pub use self::client::Client;
-pub use self::goal::{Answer, Goal, Notice, Report, Request, RequestKind};
+pub use self::goal::{Answer, Goal, Report, Request, RequestKind};
 pub use self::image::Image;
 pub use self::keeper::{Event, run};
 pub use self::plan::Plan;

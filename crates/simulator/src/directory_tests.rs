@@ -195,8 +195,8 @@ impl Run {
                 state => state,
             },
             detail: match (is_replaced, is_far_behind) {
-                (true, _) => Some("/files was replaced by another directory. Some advice".to_string()),
-                (_, true) => Some("receiving /files/dump".to_string()),
+                (true, _) => Some("/files was replaced by another directory".into()),
+                (_, true) => Some("receiving /files/dump".into()),
                 _ => None,
             },
             copy: Some(CopyId(host.0 as u64 + 1 + 10 * tree.rebuilds)),

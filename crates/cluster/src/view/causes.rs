@@ -140,15 +140,18 @@ pub fn group(findings: &[Cause], absence: &Absence<'_>) -> Vec<Cause> {
         let parent = explanation_of(findings, index);
         let joins_absence = findings.get(parent.unwrap_or(index)).is_some_and(is_of_absence);
         let parent = if joins_absence { first_of_absence } else { parent };
-        consequences.extend(parent.map(|parent| (parent, finding.problem.to_string())));
+        consequences.extend(parent.map(|parent| (parent, finding)));
         causes.push(match parent {
             None => Some(finding.clone()),
             Some(parent) => (parent == index).then(|| absence.cause(finding)),
         });
     }
-    for (parent, text) in consequences {
+    for (parent, finding) in consequences {
         if let Some(Some(cause)) = causes.get_mut(parent) {
-            cause.consequences.push(text);
+            cause.consequences.push(finding.problem.to_string());
+            if finding.has_remedy {
+                cause.with_remedy.push(finding.problem.to_string());
+            }
         }
     }
     let mut causes: Vec<Cause> = causes.into_iter().flatten().collect();

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use hastmon_core::config::shell::shell_quote;
 use hastmon_core::health::ProbeState;
+use hastmon_core::readiness::Verdict;
 use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::{Maintenance, Restrictions};
 use hastmon_core::types::{Role, State};
@@ -371,19 +372,19 @@ impl<'a> Reports<'a> {
                 })
                 .collect(),
             replicas: self.replicas(),
-            standbys: self.standbys(),
+            standbys: self.verdicts().iter().map(StandbyView::from).collect(),
             nodes: self.node_names().iter().map(placement).collect(),
         }
     }
 
     fn manual_takeover_node(&self) -> Option<String> {
         self.best().filter(|best| best.continues_alone && !best.may_be_on_both)?;
-        self.standbys().into_iter().find(|standby| standby.ready).map(|standby| standby.node)
+        self.verdicts().iter().find(|it| it.allows_moves || it.causes.is_empty()).map(|it| it.node.clone())
     }
 
-    fn standbys(&self) -> Vec<StandbyView> {
+    fn verdicts(&self) -> &[Verdict] {
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.standbys.is_empty());
-        source.iter().flat_map(|detail| &detail.standbys).map(StandbyView::from).collect()
+        source.map_or(&[], |detail| &detail.standbys)
     }
 
     fn replicas(&self) -> Vec<ReplicaView> {

@@ -5,51 +5,65 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{Cause, Problem};
+use super::{Cause, Problem, Way};
 
 const INDENT: &str = "    ";
-/// The programs whose commands our messages name. A command is never wrapped, so that it can be copied.
-const PROGRAMS: [&str; 10] =
-    ["hastmonctl", "systemctl", "journalctl", "docker", "podman", "drbdadm", "reindexdb", "chmod", "chown", "rm"];
-/// The words with which a sentence goes on after a command.
-const AFTER_COMMAND: [&str; 8] = ["and", "before", "first", "on", "or", "shows", "there", "to"];
 
 impl Cause {
     /// The lines for `cluster`, `status`, `explain`, `check` and alerts. `prepare` makes a text safe, before it is wrapped.
     pub fn lines(&self, width: usize, prepare: &dyn Fn(&str) -> String) -> Vec<String> {
         let mut lines = Vec::new();
-        let mut add = |first: &str, rest: &str, text: &str| lines.extend(hang(first, rest, &prepare(text), width));
+        let mut add = |first: &str, rest: &str, text: &str, command: Option<&str>| {
+            lines.extend(wrap((first, rest), &prepare(text), command.map(prepare), width));
+        };
         let (deeper, summary) = (format!("{INDENT}  "), Problem { text: self.summary.clone(), ..self.problem.clone() });
-        add("! ", "  ", &format!("{summary} [{}]", self.name));
+        add("! ", "  ", &format!("{summary} [{}]", self.name), None);
         if !self.detail.is_empty() {
-            add(INDENT, INDENT, &self.detail);
+            add(INDENT, INDENT, &self.detail, None);
         }
         for consequence in &self.consequences {
-            add(&format!("{INDENT}- "), &deeper, consequence);
+            add(&format!("{INDENT}- "), &deeper, consequence, None);
         }
         for step in self.steps() {
-            add(INDENT, &deeper, &step);
+            add(INDENT, &deeper, &step.text, step.command.as_deref());
         }
         lines
     }
 
     /// The next step, and then its alternatives.
-    pub fn steps(&self) -> Vec<String> {
-        let mut ways = self.choice.iter().map(ToString::to_string);
-        let next = match (ways.next().or_else(|| self.advice.clone()), &self.problem.command, &self.host) {
-            (Some(text), ..) => format!("Next: {text}"),
-            (None, Some(command), Some(host)) => format!("Next, on {host}: {command}"),
-            (None, Some(command), None) => format!("Next: {command}"),
-            (None, None, _) => return Vec::new(),
+    pub fn steps(&self) -> Vec<Way> {
+        let mut ways = self.choice.iter().cloned();
+        let command = self.problem.command.clone();
+        let next = match (ways.next(), &self.advice, &self.host) {
+            (Some(way), ..) => Way { text: format!("Next: {}", way.text), ..way },
+            (None, Some(advice), _) => Way { text: format!("Next: {advice}"), command: None },
+            _ if command.is_none() => return Vec::new(),
+            (None, None, Some(host)) => Way { text: format!("Next, on {host}:"), command },
+            (None, None, None) => Way { text: "Next:".to_owned(), command },
         };
         [next].into_iter().chain(ways).collect()
     }
 }
 
-/// Wraps a text whose first line begins with `first`, and each other line with `rest`.
+/// Wraps a text whose first line begins with `first`, and each other line with `rest`. Lines end after punctuation, so
+/// that a path or a command stays whole. Only a clause that is longer than a line is wrapped between its words.
 pub fn hang(first: &str, rest: &str, text: &str, width: usize) -> Vec<String> {
+    wrap((first, rest), text, None, width)
+}
+
+/// Like [`hang`]. The `command` follows, and is never wrapped, so that it can be copied.
+fn wrap((first, rest): (&str, &str), text: &str, command: Option<String>, width: usize) -> Vec<String> {
+    let room = width.saturating_sub(first.chars().count().max(rest.chars().count()));
+    let words: Vec<&str> = text.split(' ').collect();
+    let mut units = Vec::new();
+    for clause in words.split_inclusive(|word| word.ends_with([',', '.', ';', ':'])) {
+        match clause.join(" ") {
+            whole if whole.chars().count() <= room => units.push(whole),
+            _ => units.extend(clause.iter().map(ToString::to_string)),
+        }
+    }
     let mut lines: Vec<String> = Vec::new();
-    for unit in units(text) {
+    for unit in units.into_iter().chain(command) {
         match lines.last_mut() {
             Some(line) if line.chars().count() + 1 + unit.chars().count() <= width => line.extend([" ", &unit]),
             Some(_) => lines.push(format!("{rest}{unit}")),
@@ -57,26 +71,6 @@ pub fn hang(first: &str, rest: &str, text: &str, width: usize) -> Vec<String> {
         }
     }
     lines
-}
-
-/// The words of a text. A command, a quotation and a path with spaces each count as one.
-fn units(text: &str) -> Vec<String> {
-    let (mut units, mut is_command) = (Vec::<String>::new(), false);
-    for word in text.split(' ') {
-        is_command &= !word.starts_with('(') && !AFTER_COMMAND.contains(&word.trim_end_matches([',', '.', ';', ':']));
-        let is_open = |unit: &str| {
-            let is_quoted = |mark| unit.starts_with(mark) && unit.matches(mark).count() % 2 == 1;
-            let is_path = unit.starts_with('/') && !unit.ends_with([',', '.', ';', ':']) && word.find('/') > Some(0);
-            is_command || is_quoted('`') || is_quoted('\'') || is_path
-        };
-        match units.last_mut() {
-            Some(unit) if is_open(unit) => unit.extend([" ", word]),
-            _ => units.push(word.to_owned()),
-        }
-        is_command |= PROGRAMS.contains(&word.trim_start_matches('('));
-        is_command &= !word.ends_with([',', '.', ';', ':', ')']);
-    }
-    units
 }
 
 #[cfg(test)]
@@ -107,23 +101,15 @@ mod tests {
     }
 
     #[test]
-    fn commands_and_paths_are_never_wrapped() {
-        let text =
-            "run hastmonctl replica rebuild db there, or `a b` in '/x y' or /srv/my files/a; rm -r /a b. It's so";
+    fn lines_end_after_punctuation_unless_a_clause_is_too_long() {
+        let text = "it fails in /srv/my files/a; to repair it, run: any-program --of 'a b'. This last clause needs more than one line";
         let expected = [
-            "run",
-            "hastmonctl replica rebuild db",
-            "there,",
-            "or",
-            "`a b`",
-            "in",
-            "'/x y'",
-            "or",
-            "/srv/my files/a;",
-            "rm -r /a b.",
-            "It's",
-            "so",
+            "it fails in /srv/my files/a;",
+            "to repair it, run:",
+            "any-program --of 'a b'. This",
+            "last clause needs more than",
+            "one line",
         ];
-        assert_eq!(hang("", "", text, 1), expected);
+        assert_eq!(hang("", "", text, 30), expected);
     }
 }

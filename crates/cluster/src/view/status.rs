@@ -44,15 +44,16 @@ pub fn hide(entries: &mut [Entry<ResourceStatus>]) {
             .for_each(Message::hide);
         let values = detail.differences.iter_mut().flat_map(|other| [&mut other.here, &mut other.there]);
         let copies = detail.replication.iter_mut().flat_map(|data| data.copies.iter_mut().chain(&mut data.files));
-        let of_copies = copies.flat_map(|copy| {
-            let warnings = copy.warnings.iter_mut().flat_map(|warning| [&mut warning.subject, &mut warning.text]);
-            copy.kept
-                .iter_mut()
-                .flat_map(|kept| [&mut kept.path, &mut kept.what])
-                .chain(&mut copy.detail)
-                .chain(warnings)
-        });
-        values.chain(of_copies).for_each(|text| *text = HIDDEN.into());
+        for copy in copies {
+            for kept in &mut copy.kept {
+                (kept.path, kept.what) = (HIDDEN.into(), HIDDEN.into());
+            }
+            for warning in &mut copy.warnings {
+                (warning.subject, warning.detail, warning.remedies) = (HIDDEN.into(), HIDDEN.into(), Vec::new());
+            }
+            copy.detail = copy.detail.as_ref().and(Some(HIDDEN.into()));
+        }
+        values.for_each(|text| *text = HIDDEN.into());
     }
 }
 
@@ -171,6 +172,10 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
     fields.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
 }
 
+fn warning_json(warning: &Finding) -> Value {
+    json!({ "kind": warning.topic, "subject": warning.subject, "text": warning.explanation().as_str() })
+}
+
 fn replication_json(detail: &ReplicationDetail) -> Value {
     let copy_json = |copy: &hastmon_core::replication::CopyDetail| {
         let mut value = json!({
@@ -189,7 +194,10 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
             fields.extend(copy.lag_transactions.map(|count| ("lag_transactions".into(), count.into())));
             fields.extend(copy.is_replica_only.then(|| ("replica_only".into(), true.into())));
             fields.extend(copy.needs_operator.then(|| ("needs_operator".into(), true.into())));
-            fields.extend((!copy.warnings.is_empty()).then(|| ("warnings".into(), json!(copy.warnings))));
+            fields.extend(
+                (!copy.warnings.is_empty())
+                    .then(|| ("warnings".into(), copy.warnings.iter().map(warning_json).collect())),
+            );
             fields.extend((!copy.kept.is_empty()).then(|| ("kept".into(), json!(copy.kept))));
         }
         value

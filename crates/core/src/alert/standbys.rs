@@ -29,7 +29,7 @@ impl StandbyWatch {
                 continue;
             }
             let name = &resource.settings().name;
-            for Verdict { node, causes } in verdicts(now, resource) {
+            for Verdict { node, causes, .. } in verdicts(now, resource) {
                 // An unreachable node has its own event, and a drain is planned.
                 let texts = causes.into_iter().filter(|(cause, _)| *cause != Cause::Unreachable).map(|(_, text)| text);
                 let why = Message::join(texts).filter(|_| resource.restrictions().drain_of(&node).is_none());

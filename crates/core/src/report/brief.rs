@@ -6,14 +6,14 @@ use alloc::string::ToString as _;
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::Finding;
 use hastmon_replica::message::Message;
-use hastmon_replica::{WarningKind, public};
+use hastmon_replica::public;
 
 use crate::config::part_output::quoted_part;
 use crate::config::{Part, Program};
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::hooks::failures::public_name;
 use crate::readiness::{NoFailover, Readiness};
-use crate::replication::{Check, DiskFault};
+use crate::replication::DiskFault;
 use crate::types::State;
 
 /// A longer configuration line or reason is left to the full text, so that a headline can be read at a glance.
@@ -73,9 +73,7 @@ fn no_takeover(program: &Program, node: &str, readiness: &Readiness) -> Option<M
         NoFailover::Data => public!("the copy on {node} may not be promoted"),
         NoFailover::AwaitsMoment => public!("the files on {node} are too old for a failover"),
         NoFailover::Restricted => public!("{node} is drained"),
-        NoFailover::OtherImage => public!("{node} lacks the primary's container images"),
-        NoFailover::OtherSorting => public!("the server on {node} sorts text differently"),
-        NoFailover::Other => return other_obstacle(program, node, readiness),
+        NoFailover::Vetoed | NoFailover::Other => return other_obstacle(program, node, readiness),
     })
 }
 
@@ -104,26 +102,10 @@ fn name_of_obstacle(program: &Program, readiness: &Readiness) -> CauseName {
         NoFailover::Restricted => CauseName::Drained,
         NoFailover::WorkerSilent => CauseName::WorkerHangs,
         NoFailover::BrokenScript | NoFailover::StartsFailed | NoFailover::FailedBefore => CauseName::ServiceFails,
-        NoFailover::OtherImage => CauseName::StackCannotStart,
         NoFailover::Other if matches!(faulty_part, Some(Part::Compose(_))) => CauseName::StackCannotStart,
         NoFailover::Other if readiness.has_given_up => CauseName::ServiceFails,
-        NoFailover::Other | NoFailover::NotReady | NoFailover::OtherSorting => CauseName::StandbyNotReady,
+        NoFailover::Other | NoFailover::NotReady | NoFailover::Vetoed => CauseName::StandbyNotReady,
     }
-}
-
-/// A failed check of the server on `node`.
-pub(super) fn finding(node: &str, check: Check) -> Message {
-    let what = match check {
-        Check::Login => "refuses logins",
-        Check::Write => "accepts no writes",
-        Check::Address => "is not reached at the floating address",
-        Check::Database => "cannot open a database",
-        Check::Library => "lacks the library of an extension",
-        Check::Start => "would not start again",
-        Check::Archive => "does not archive its WAL",
-        Check::Unknown => "cannot be tested",
-    };
-    public!("the server on {node} {what}")
 }
 
 pub(super) fn disk(node: &str, fault: DiskFault) -> Message {
@@ -135,28 +117,6 @@ pub(super) fn disk(node: &str, fault: DiskFault) -> Message {
         DiskFault::Hung => "hangs",
     };
     public!("the data disk of {node} {what}")
-}
-
-/// A warning of the copy on `node`.
-pub(super) fn warning(node: &str, kind: WarningKind) -> Message {
-    match kind {
-        WarningKind::CommitWait => public!("a failover could lose commits made on {node}"),
-        WarningKind::Subscription => public!("a subscription on {node} could lose rows in a failover"),
-        WarningKind::AccessRule => public!("the server on {node} has rejected an access rule"),
-        WarningKind::Setting => public!("the server on {node} has an unsafe or ineffective setting"),
-        WarningKind::Slot => public!("a replication slot on {node} needs attention"),
-        WarningKind::Restart => public!("the server on {node} needs a restart"),
-        WarningKind::Replaced => public!("the server on {node} needs a restart after an upgrade"),
-        WarningKind::Archive => public!("the WAL archive of {node} is incomplete"),
-        WarningKind::Record => public!("hastmon cannot save its record of the copy on {node}"),
-        WarningKind::Upkeep => public!("hastmon cannot keep the copy on {node} ready for replication"),
-        WarningKind::Certificate => public!("the TLS certificate on {node} expires soon or is not valid"),
-        WarningKind::Unlogged => public!("a move would empty the unlogged tables on {node}"),
-        WarningKind::Files => public!("some files on {node} are not copied properly"),
-        WarningKind::SetAside => public!("files that the primary lacks were set aside on {node}"),
-        WarningKind::Comparison => public!("a changed table on {node} is still being compared with the primary's"),
-        WarningKind::Unknown => public!("the copy on {node} has a problem"),
-    }
 }
 
 #[cfg(test)]

@@ -2,13 +2,10 @@
 
 use alloc::vec::Vec;
 
-use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::{Finding, Relation, Source};
 use hastmon_replica::message::Message;
 use hastmon_replica::public;
 
-use super::brief;
-use crate::reason::sanitize::sanitize;
 use crate::replication::{Check, CopyState, FailedCheck, describe_finding};
 use crate::resource::Supervisor;
 use crate::types::Role;
@@ -35,15 +32,16 @@ pub(super) fn local(supervisor: &Supervisor) -> Vec<Finding> {
 pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[FailedCheck]) -> Option<Message> {
     let mut all = findings.iter().filter(|finding| finding.check.affects_clients());
     let first = describe_finding(node, is_primary, all.next()?);
-    Some(match all.count() {
-        0 => first,
-        more => first + public!(" (and {more} more)"),
-    })
+    Some(first + and_more(all.count()))
+}
+
+fn and_more(count: usize) -> Message {
+    if count == 0 { Message::default() } else { public!(" (and {count} more)") }
 }
 
 /// The brief form of [`of_clients`].
 pub(super) fn brief_of_clients(node: &str, findings: &[FailedCheck]) -> Option<Message> {
-    findings.iter().find(|it| it.check.affects_clients()).map(|it| brief::finding(node, it.check))
+    findings.iter().find(|it| it.check.affects_clients()).map(|it| it.summary(node))
 }
 
 /// The findings of all copies, except those that the verdict on a standby has.
@@ -56,15 +54,16 @@ pub(super) fn of_servers(detail: &StatusDetail) -> Vec<Finding> {
             // A missing library breaks only the queries that use its extension.
             let is_severe =
                 is_primary && copy.findings.iter().any(|it| it.check.affects_clients() && it.check != Check::Library);
-            let summary = brief_of_clients(&copy.node, &copy.findings);
-            for (summary, text) in summary.into_iter().zip(of_clients(&copy.node, is_primary, &copy.findings)) {
-                problems.push(Finding::new(CauseName::ServerCheckFails, is_severe, summary).because(text));
+            let mut failed = copy.findings.iter().filter(|it| it.check.affects_clients());
+            if let Some(first) = failed.next() {
+                let finding = first.finding(&copy.node, is_severe);
+                let detail = finding.detail.clone() + and_more(failed.count());
+                problems.push(finding.because(detail));
             }
         }
         for check in [Check::Start, Check::Archive, Check::Unknown] {
             let first = copy.findings.iter().find(|it| it.check == check && !(has_verdict && check == Check::Unknown));
-            let finding = Finding::new(CauseName::ServerCheckFails, false, brief::finding(&copy.node, check));
-            problems.extend(first.map(|it| finding.explained(sanitize(&it.text))));
+            problems.extend(first.map(|it| it.finding(&copy.node, false)));
         }
     }
     problems

@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use hastmon_replica::Relation;
+use hastmon_replica::{Diagnosis, Relation, Remedy, public};
 
 use crate::pause::TimeOfDay;
 use crate::replication::ReplicaStatus;
@@ -14,16 +14,18 @@ pub(super) fn describe(
     resource: &str,
     (node, status): (&str, &ReplicaStatus),
     (primary, of_primary): (&str, &ReplicaStatus),
-) -> Option<String> {
+) -> Option<Diagnosis> {
     if status.is_chosen {
-        return Some(format!("an operator has chosen it, and it waits until {primary} has stopped"));
+        return Some(format!("an operator has chosen it, and it waits until {primary} has stopped").into());
     }
     if status.wants_rebuild {
-        return Some(format!("an operator has chosen the data of {primary}, which replaces it"));
+        return Some(format!("an operator has chosen the data of {primary}, which replaces it").into());
     }
     let (own, theirs) = (status.report.as_ref()?, of_primary.report.as_ref()?);
     if own.client_writes.is_some() && theirs.client_writes.is_none() && !own.contains(theirs) {
-        return Some(format!("it has diverged from the primary {primary}, whose writes are still being counted"));
+        return Some(
+            format!("it has diverged from the primary {primary}, whose writes are still being counted").into(),
+        );
     }
     let [own_files, their_files] = [status, of_primary].map(|status| status.of_files()?.report.as_ref());
     let files = own_files.zip(their_files).map(|(own, theirs)| own.relation_to(theirs));
@@ -46,18 +48,20 @@ pub(super) fn describe(
         _ => String::new(),
     };
     let choice = |kept: &str, lost: &str, command: &str| {
-        format!(
-            "To keep the data of {kept} and lose the writes of {lost}, run on {node}: hastmonctl {command} {resource}"
-        )
+        let purpose = public!("To keep the data of {kept} and lose the writes of {lost}");
+        Remedy::on(purpose, node, format!("hastmonctl {command} {resource}"))
     };
     let (rebuild, takeover) = (choice(primary, node, "replica rebuild"), choice(node, primary, "takeover"));
-    let [first, second] = if status.has_more_than(of_primary) { [takeover, rebuild] } else { [rebuild, takeover] };
+    let remedies = if status.has_more_than(of_primary) { [takeover, rebuild] } else { [rebuild, takeover] };
     let has = if has_writes { "has" } else { "may have" };
-    Some(format!("it {has} acknowledged writes that the primary {primary} lacks.{writes}{files} {first}. {second}"))
+    let text = format!("it {has} acknowledged writes that the primary {primary} lacks.{writes}{files}");
+    Some(Diagnosis::new(text.trim_end_matches('.'), remedies))
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString as _;
+
     use hastmon_replica::{Ancestry, Branch, ClientWrites, CopyId, FilesReport, Position, Report};
 
     use super::*;
@@ -79,7 +83,7 @@ mod tests {
     }
 
     fn sides(own: &ReplicaStatus, primary: &ReplicaStatus) -> String {
-        let text = describe("db", ("b", own), ("a", primary)).unwrap();
+        let text = describe("db", ("b", own), ("a", primary)).unwrap().to_string();
         text.split_once(" To keep").unwrap().0.replace("acknowledged writes that the primary a lacks", "...")
     }
 
@@ -106,7 +110,7 @@ mod tests {
     fn first_command_loses_less_or_keeps_the_primary() {
         let wrote = |count| Some(ClientWrites { after: 10, count, is_complete: true, ..ClientWrites::default() });
         let first = |own: &ReplicaStatus, theirs| {
-            let text = describe("db", ("b", own), ("a", &copy(2, 90, theirs))).unwrap();
+            let text = describe("db", ("b", own), ("a", &copy(2, 90, theirs))).unwrap().to_string();
             text.split("hastmonctl ").nth(1).map(|rest| String::from(rest.split_once(" db").unwrap().0))
         };
         let mut own = copy(1, 20, wrote(5));

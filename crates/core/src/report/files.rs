@@ -52,5 +52,5 @@ pub(super) fn why_detached(files: &Report) -> Option<Message> {
         CopyState::Preparing => public!("its files are being copied: "),
         state => public!("it does not receive the files ({state}): "),
     };
-    Some(head + files.summary().cloned().unwrap_or_else(|| "it is connecting".to_string()))
+    Some(head + files.summary().unwrap_or_else(|| "it is connecting".to_string()))
 }

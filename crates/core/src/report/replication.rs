@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::{Finding, Relation};
 pub use hastmon_replica::human_bytes;
-use hastmon_replica::{WarningKind, public};
+use hastmon_replica::{Topic, public};
 
 use super::best_copy::{Comparison, heard_nodes};
 use super::{brief, dispute, files};
@@ -28,7 +28,7 @@ const FATE: &str = "will be LOST to the service. If they are more than a failove
 
 impl CopyDetail {
     /// The detail, or else the first warning.
-    pub fn summary(&self) -> Option<&String> {
+    pub fn summary(&self) -> Option<String> {
         hastmon_replica::summary(self.detail.as_ref(), &self.warnings)
     }
 
@@ -36,17 +36,26 @@ impl CopyDetail {
         if self.has_files { "copy of the files" } else { "copy" }
     }
 
-    fn detail_and_warnings(&self) -> impl Iterator<Item = &String> {
-        self.detail.iter().chain(self.warnings.iter().map(|warning| &warning.text))
-    }
-
-    /// The texts that count as problems although the copy works.
-    fn alarms(&self) -> impl Iterator<Item = (WarningKind, &String)> {
-        let is_primary = self.state == Some(CopyState::Writable);
-        let warnings = self.warnings.iter().filter(move |warning| warning.kind.raises_alarm(is_primary));
-        let is_reported = self.has_files && self.needs_operator;
-        let detail = self.detail.iter().filter(move |_| is_primary && !is_reported);
-        detail.map(|text| (WarningKind::Unknown, text)).chain(warnings.map(|warning| (warning.kind, &warning.text)))
+    /// The problems of a copy that works.
+    fn alarms(&self) -> Vec<Finding> {
+        let (node, is_primary) = (&self.node, self.state == Some(CopyState::Writable));
+        let mut alarms = Vec::new();
+        if let Some(detail) = &self.detail
+            && is_primary
+            && !(self.has_files && self.needs_operator)
+        {
+            let finding = match self.disk {
+                Some(fault) => Finding::new(CauseName::DiskProblem, false, brief::disk(node, fault)),
+                None => Finding::new(CauseName::CopyWarning, false, public!("the copy on {node} has a problem")),
+            };
+            alarms.push(finding.diagnosed(detail.clone()));
+        }
+        for warning in self.warnings.iter().filter(|warning| warning.topic.raises_alarm(is_primary)) {
+            let summary = warning.summary.clone() + public!(" on {node}");
+            // The subject may be a path, which is not public.
+            alarms.push(Finding { summary, subject: String::new(), topic: Topic::default(), ..warning.clone() });
+        }
+        alarms
     }
 
     /// Describes each piece of kept data, with the command that removes it.
@@ -79,7 +88,8 @@ impl CopyDetail {
             (None, None, Some(count)) => format!(", lag {}", transactions(count)),
             (None, None, None) => String::new(),
         };
-        let detail: String = self.detail_and_warnings().map(|text| format!(" ({text})")).collect();
+        let detail = self.detail.iter().map(|detail| format!(" ({detail})"));
+        let detail: String = detail.chain(self.warnings.iter().map(|it| format!(" ({})", it.explanation()))).collect();
         format!("{}: {}{membership}{lag}{detail}", self.node, self.state.map_or("not heard", CopyState::as_str))
     }
 }
@@ -311,23 +321,17 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Fi
     let failed =
         copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(
             |copy| {
-                let why = copy.detail.as_deref().unwrap_or("no reason is known");
+                let why = copy.detail.clone().unwrap_or_else(|| "no reason is known".into());
                 let (name, what) = match (copy.needs_operator, copy.has_files) {
                     (true, true) => (CauseName::FilesNeedDecision, "needs a decision"),
                     (true, false) => (CauseName::CopyNeedsDecision, "needs a decision"),
                     (false, _) => (CauseName::CopyFailed, "has failed"),
                 };
                 let brief = public!("the {} on {} {what}", copy.noun(), copy.node);
-                Finding::new(name, detail.runs_on.is_none(), brief).explained(why.to_string())
+                Finding::new(name, detail.runs_on.is_none(), brief).diagnosed(why)
             },
         );
-    let degraded = copies.iter().chain(files).flat_map(|copy| {
-        copy.alarms().map(|(kind, text)| {
-            let disk = copy.disk.filter(|_| kind == WarningKind::Unknown).map(|fault| brief::disk(&copy.node, fault));
-            let name = if disk.is_some() { CauseName::DiskProblem } else { CauseName::CopyWarning };
-            Finding::new(name, false, disk.unwrap_or_else(|| brief::warning(&copy.node, kind))).explained(text.clone())
-        })
-    });
+    let degraded = copies.iter().chain(files).flat_map(CopyDetail::alarms);
     let is_idle = |copy: &&CopyDetail| {
         copy.is_replica_only
             && detail.runs_on.is_some()

@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::{Finding, Relation};
 use hastmon_replica::message::Message;
-use hastmon_replica::public;
+use hastmon_replica::veto::{Hazard, Veto};
+use hastmon_replica::{DiskFault, public};
 
 use super::{brief, checks};
 use crate::config::{Part, Program};
@@ -17,7 +18,7 @@ use crate::readiness::{Cause, Readiness, Verdict};
 use crate::reason::sanitize::sanitize;
 use crate::replication::{Check, CopyState, Report};
 use crate::resource::Supervisor;
-use crate::resource::failover::outlook;
+use crate::resource::failover::{outlook, veto};
 use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::detail::StatusDetail;
@@ -76,7 +77,8 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
             Some(Node { role: Role::Primary | Role::Witness, .. }) => return None,
             Some(node) => causes(now, supervisor, node, &nodes),
         };
-        Some(Verdict { node: name.clone(), causes })
+        let allows_moves = nodes.iter().any(|node| node.name == name && allows_moves(node, &causes));
+        Some(Verdict { node: name.clone(), causes, allows_moves })
     };
     settings
         .nodes
@@ -84,6 +86,27 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
         .filter(|name| !settings.is_replica_only(name) && !supervisor.is_reserve(now, name))
         .filter_map(verdict)
         .collect()
+}
+
+/// Whether these causes leave failovers and planned moves to the standby as they are.
+fn allows_moves(node: &Node<'_>, causes: &[(Cause, Message)]) -> bool {
+    causes.iter().all(|(cause, _)| match cause {
+        Cause::Unreachable | Cause::Takeover | Cause::Replication | Cause::Sorting | Cause::Route => false,
+        Cause::Space => !node.copy.and_then(|copy| copy.disk).is_some_and(DiskFault::is_failure),
+        Cause::Replay => node.copy.is_some_and(|copy| copy.backlog.is_none() && copy.state == CopyState::Streaming),
+        // Another version of an image is a veto, and so a reason not to take over.
+        Cause::Image | Cause::Port | Cause::Settings | Cause::Clients | Cause::SlowVoter | Cause::Unknown => true,
+    })
+}
+
+/// The veto that the standby or its copy reports, or else the one that a comparison with the primary shows.
+fn veto_against(node: &Node<'_>, nodes: &[Node<'_>]) -> Option<Veto> {
+    if let Some(veto) = node.readiness.veto.as_ref() {
+        return Some(veto.clone());
+    }
+    let mut others = nodes.iter().filter(|other| other.name != node.name).filter_map(|other| other.copy);
+    let (primary, copy) = (others.find(|other| other.state == CopyState::Writable)?, node.copy?);
+    copy.veto.clone().or_else(|| veto::between(primary, copy))
 }
 
 /// The most specific cause comes first, because a headline shows only that one.
@@ -106,7 +129,9 @@ fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<
         causes.extend(checks::of_clients(node.name, false, &copy.audit.findings).map(|text| (Cause::Clients, text)));
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
-        causes.extend(primary.and_then(|primary| other_sorting(copy, primary)).map(|text| (Cause::Sorting, text)));
+        if let Some(veto) = veto_against(node, nodes).filter(|veto| veto.hazard == Hazard::OtherSorting) {
+            causes.push((Cause::Sorting, veto.explain(resource, node.name)));
+        }
         if let Some((name, why)) = primary.and_then(|(name, theirs)| Some((name, theirs.audit.error.as_ref()?))) {
             let head = public!("its settings cannot be compared, because a test session on {name} fails: ");
             causes.push((Cause::Unknown, head + sanitize(why)));
@@ -122,7 +147,12 @@ fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<
     if let Some(why) = &node.readiness.takeover
         && !outlook::takes_over_by_command(now, supervisor, node.name)
     {
-        causes.push((Cause::Takeover, why.message() + see_explain(resource, node.name)));
+        let text = match &node.readiness.veto {
+            Some(veto) if veto.hazard == Hazard::OtherSorting => "it takes over only by your order".into(),
+            Some(veto) if veto.bars(false) => veto.explain(resource, node.name),
+            _ => why.message() + see_explain(resource, node.name),
+        };
+        causes.push((Cause::Takeover, text));
     }
     let voters = nodes.iter().filter(|voter| voter.role != Role::Primary);
     causes.extend(voters.filter_map(slow_disk).map(|text| (Cause::SlowVoter, text)));
@@ -157,7 +187,7 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
     let disk = copy.disk.filter(|fault| fault.is_failure()).map(|fault| public!("{fault}"));
     let stream = (has_primary && copy.state != CopyState::Streaming && audit.replay.is_none()).then(|| {
         let why = match (copy.summary(), copy.state) {
-            (Some(detail), _) => Message::from(detail.clone()),
+            (Some(detail), _) => Message::from(detail),
             (None, CopyState::Preparing) => "it is starting".into(),
             (None, CopyState::Empty) => "it has no data yet, and waits for a clone".into(),
             (None, _) => "if this lasts, see the server's log, and check the network's MTU".into(),
@@ -178,18 +208,6 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
         (Cause::Unknown, error),
     ];
     all.into_iter().filter_map(|(cause, text)| Some((cause, text?)))
-}
-
-fn other_sorting(copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
-    let names = Vec::from_iter(copy.audit.sorting_differences(&theirs.audit));
-    if names.is_empty() {
-        return None;
-    }
-    Some(
-        public!("its server may sort differently from that on {primary} (other {})", names.join(" and "))
-            + ", so it takes over only by your order: use the same operating system on both, or switch over and run \
-               reindexdb --all before clients write",
-    )
 }
 
 fn difference(program: &Program, copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
@@ -288,12 +306,12 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
     let (nodes, mut problems) = (heard_nodes(now, supervisor), Vec::new());
     let mut files = detail.replication.iter().flat_map(|data| data.file_copies());
     let has_lost_source = files.any(|copy| copy.needs_operator && copy.state == Some(CopyState::Writable));
-    for Verdict { node, causes } in &detail.standbys {
+    for verdict @ Verdict { node, causes, .. } in &detail.standbys {
         let mut copies = detail.replication.iter().flat_map(|data| data.copies.iter().chain(&data.files));
         let has_failed =
             copies.any(|copy| copy.node == *node && (copy.needs_operator || copy.state == Some(CopyState::Failed)));
         let new = causes.iter().filter(|(cause, _)| match cause {
-            Cause::Takeover => false,
+            Cause::Takeover | Cause::Sorting => false,
             // The missing vote is reported too, but only after the effect on the data.
             Cause::Unreachable => detail.replication.is_some(),
             Cause::Replication => !has_failed && !has_lost_source,
@@ -306,8 +324,17 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
                 Cause::Replication if index > 0 => Relation::Effect,
                 _ => Relation::Other,
             };
-            let finding = Finding::new(name_of(*cause), false, public!("{node} is not ready")).because(text.clone());
+            let finding = Finding::new(name_of(*cause), false, verdict.summary()).because(text.clone());
             problems.push(Finding { relation, gist: describe_briefly(*cause, node, &nodes), ..finding });
+        }
+        // Without a primary, the veto is a reason for the outage.
+        if let Some(standby) = nodes.iter().find(|of| of.name == node)
+            && let Some(veto) = veto_against(standby, &nodes)
+            && detail.runs_on.is_some()
+            && detail.pause.is_none()
+        {
+            let has_cause = veto.hazard == Hazard::OtherImage && causes.iter().any(|(cause, _)| *cause == Cause::Image);
+            problems.push(veto.finding(&supervisor.settings().name, node, false).related(Relation::Effect, has_cause));
         }
     }
     for primary in nodes.iter().filter(|node| node.role == Role::Primary) {

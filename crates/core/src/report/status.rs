@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::{Finding, Relation};
 use hastmon_replica::message::Message;
-use hastmon_replica::public;
+use hastmon_replica::{Diagnosis, Veto, public};
 
 use crate::config::{DIGEST, PARTS};
 use crate::eligibility::is_eligible_peer;
@@ -279,7 +279,7 @@ fn blame_pause(pause: Finding, others: &[Finding]) -> Finding {
 
 /// Reports a task of `hastmonctl postgresql` with its progress.
 fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<Finding> {
-    let text = Message::public(supervisor.describe_maintenance()?);
+    let Diagnosis { text, remedies } = supervisor.diagnose_maintenance()?;
     let (task, of) = detail.restrictions.maintenance()?;
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
     let copy = copies.find(|copy| copy.node == of.node && copy.is_held);
@@ -289,13 +289,14 @@ fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<Finding
     } else {
         public!("the {task} on {} has not ended", of.node)
     };
-    let finding =
-        Finding::new(CauseName::TaskUnfinished, !is_detached && detail.runs_on.is_none(), summary).explained(text);
+    let finding = Finding::new(CauseName::TaskUnfinished, !is_detached && detail.runs_on.is_none(), summary)
+        .because(Message::public(text))
+        .with(remedies);
     if supervisor.is_detach_overtaken() {
         return Some(finding);
     }
     let origin = public!("{} by {}", if is_detached { "detached" } else { "begun" }, of.by);
-    Some(match copy.and_then(|copy| copy.summary().cloned()) {
+    Some(match copy.and_then(|copy| copy.summary()) {
         Some(progress) => finding.because(origin + " (" + progress + ")"),
         None => finding.because(origin),
     })
@@ -568,6 +569,9 @@ fn redundancy_problems(
     let has_given_up_here = detail.is_retrying && matches!(standby, Some(FailoverOutlook::HoldsOff(..)));
     let own_outlook = |is_severe| {
         let (text, readiness) = (detail.takeover_outlook.clone()?, outlook::readiness(now, supervisor));
+        if let Some(veto) = readiness.veto.as_ref().filter(|veto| veto.bars(false)) {
+            return veto_during_outage(supervisor, detail, (&detail.node, veto), is_severe);
+        }
         let is_effect =
             obstacle.is_some_and(NoFailover::is_about_data) || has_given_up_here || readiness.unstopped_peer.is_some();
         let finding = brief::obstacle(supervisor.program(), &detail.node, &readiness, is_severe);
@@ -585,7 +589,8 @@ fn redundancy_problems(
     if let Some(advice) = supervisor.takeover_advice(now) {
         let finding =
             Finding::new(CauseName::TakeoverNeeded, true, public!("{} needs an operator for a takeover", detail.node));
-        problems.push(finding.explained(Message::public(advice)).related(Relation::Absence, true));
+        problems
+            .push(finding.because(Message::public(advice.text)).with(advice.remedies).related(Relation::Absence, true));
     }
     problems.extend(supervisor.reboot_warning(now));
     let is_new = |kind: Option<NoFailover>| match kind {
@@ -612,7 +617,7 @@ fn redundancy_problems(
         let others = node_problems
             .iter()
             .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoFailover || is_new(kind_on(&of.node))));
-        let mut found: Vec<_> = others.map(|of| (of, peer_problem(supervisor, detail, of))).collect();
+        let mut found: Vec<_> = others.filter_map(|of| Some((of, peer_problem(supervisor, detail, of)?))).collect();
         found.sort_by_key(|(_, problem)| problem.relation == Relation::Effect);
         for (nodes, text) in group_by_text(found.iter().map(|(of, _)| (of.node.clone(), of.describe()))) {
             let Some((_, first)) = found.iter().find(|(of, _)| of.describe() == text) else { continue };
@@ -635,15 +640,23 @@ fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoFai
     let lacks_a_node = detail.reachable.is_some_and(|reachable| reachable < detail.voters);
     match obstacle {
         NoFailover::NotReady | NoFailover::Data | NoFailover::AwaitsMoment => true,
-        NoFailover::OtherImage | NoFailover::OtherSorting | NoFailover::BrokenScript | NoFailover::Restricted => {
-            lacks_a_node
-        }
+        NoFailover::Vetoed | NoFailover::BrokenScript | NoFailover::Restricted => lacks_a_node,
         NoFailover::Other => lacks_a_node && supervisor.parts_fault().is_some(),
         NoFailover::StartsFailed | NoFailover::FailedBefore | NoFailover::WorkerSilent => false,
     }
 }
 
-fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> Finding {
+/// While the resource runs, the verdict on the standby has the finding of its veto.
+fn veto_during_outage(
+    supervisor: &Supervisor,
+    detail: &StatusDetail,
+    (node, veto): (&str, &Veto),
+    is_severe: bool,
+) -> Option<Finding> {
+    detail.runs_on.is_none().then(|| veto.finding(&supervisor.settings().name, node, is_severe))
+}
+
+fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> Option<Finding> {
     let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(&of.node));
     let Some(readiness) = reply.map(|reply| &reply.readiness).filter(|_| of.what == ProblemKind::NoFailover) else {
         let name = match of.what {
@@ -654,24 +667,24 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
             ProblemKind::NoFailover | ProblemKind::RoleInit => CauseName::StandbyNotReady,
         };
         let finding = Finding::new(name, false, public!("{} {}", of.node, of.predicate()));
-        return match of.what {
+        return Some(match of.what {
             ProblemKind::DifferentSecret => finding.advise(of.why.clone(), None),
             _ => finding.because(of.why.clone()),
-        };
+        });
     };
+    if let Some(veto) = readiness.veto.as_ref().filter(|veto| veto.bars(false)) {
+        return veto_during_outage(supervisor, detail, (&of.node, veto), false);
+    }
     let text = match &readiness.takeover {
         Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),
         _ => of.describe(),
     };
     let is_effect = readiness.has(NoFailover::Data)
         || readiness.has(NoFailover::AwaitsMoment)
-        || readiness.has(NoFailover::OtherImage)
-        || readiness.has(NoFailover::OtherSorting)
         || readiness.unstopped_peer.is_some()
         || (readiness.has_given_up && detail.is_retrying);
-    brief::obstacle(supervisor.program(), &of.node, readiness, false)
-        .because(public!("{} ", of.node) + text)
-        .related(Relation::Effect, is_effect)
+    let finding = brief::obstacle(supervisor.program(), &of.node, readiness, false);
+    Some(finding.because(public!("{} ", of.node) + text).related(Relation::Effect, is_effect))
 }
 
 /// Describes the reachable votes, as in "b reaches only 2 of 3 votes, without a", and what follows from that.

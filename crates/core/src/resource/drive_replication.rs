@@ -11,7 +11,7 @@ use crate::eligibility::CopyFacts;
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::io::ids::ConnId;
 use crate::lease::in_sync::voter::{Forcing, needs_set};
-use crate::lease::in_sync::{InSyncSet, Veto};
+use crate::lease::in_sync::{CopyRefusal, InSyncSet};
 use crate::lease::pair_peer::PeerVote;
 use crate::lease::{Refusal, VoteKind, VoteRequest};
 use crate::readiness::NoVote;
@@ -197,7 +197,7 @@ impl Supervisor {
         if self.is_paused() {
             return;
         }
-        let detail = report.detail.clone().unwrap_or_else(|| report.state.to_string());
+        let detail = report.detail.as_ref().map_or_else(|| report.state.to_string(), ToString::to_string);
         let why = format!("the writable copy of the data has failed ({detail})");
         self.health.kill_after_grace(cx.now);
         if self.quorum().is_some_and(|quorum| quorum.has_standby()) && !self.runs_by_force() {
@@ -239,13 +239,18 @@ impl Supervisor {
     }
 
     /// Reads the status in a heartbeat, and judges the vote request that it may carry.
-    pub(super) fn screen_heartbeat(&mut self, now: Instant, conn: ConnId, message: &PeerMessage) -> Option<Veto> {
+    pub(super) fn screen_heartbeat(
+        &mut self,
+        now: Instant,
+        conn: ConnId,
+        message: &PeerMessage,
+    ) -> Option<CopyRefusal> {
         let PeerMessage::Heartbeat { replica, vote_request, .. } = message else { return None };
         if let Some(status) = replica {
             let node = String::from(self.inbound.node(conn)?);
             self.on_replica_status(now, &node, status);
         }
-        self.veto(vote_request.as_ref()?, replica.as_deref())
+        self.copy_refusal(vote_request.as_ref()?, replica.as_deref())
     }
 
     /// Reads the status in a reply. A voter that sends none has not checked the set, so it cannot elect this node.
@@ -258,21 +263,25 @@ impl Supervisor {
         };
         match (&reply.readiness.replica, &mut reply.vote_reply) {
             (Some(status), _) => self.on_replica_status(now, &node, status),
-            (None, Some(vote)) if !self.holds_lease(now) => vote.refused = Some(Refusal::Data(Veto::Unsupported)),
+            (None, Some(vote)) if !self.holds_lease(now) => {
+                vote.refused = Some(Refusal::Data(CopyRefusal::Unsupported))
+            }
             (None, _) => {}
         }
     }
 
     /// The refusal for a candidate whose copy may lack acknowledged writes. Renewals are never refused for that reason.
-    pub(super) fn veto(&self, request: &VoteRequest, status: Option<&ReplicaStatus>) -> Option<Veto> {
+    pub(super) fn copy_refusal(&self, request: &VoteRequest, status: Option<&ReplicaStatus>) -> Option<CopyRefusal> {
         self.settings.replication.as_ref().filter(|_| request.kind != VoteKind::Renew)?;
-        let Some(status) = status else { return Some(Veto::Unsupported) };
+        let Some(status) = status else { return Some(CopyRefusal::Unsupported) };
         self.inbound.in_sync().judge(&status.as_candidate(&request.node), needs_set(&self.settings)).err()
     }
 
     /// Why no candidate could get this node's vote.
     pub(crate) fn why_no_vote(&self, now: Instant) -> Option<Reason<NoVote>> {
-        self.inbound.why_no_vote(now, true).or_else(|| self.abstains(now).then(|| Veto::NoSet.to_string().into()))
+        self.inbound
+            .why_no_vote(now, true)
+            .or_else(|| self.abstains(now).then(|| CopyRefusal::NoSet.to_string().into()))
     }
 
     /// Whether this node lacks the set that others have, and no primary or first start is about to change that.

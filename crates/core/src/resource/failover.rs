@@ -11,4 +11,5 @@ pub(crate) mod outlook;
 pub(super) mod pair;
 mod part_checks;
 pub(super) mod start_slot;
+pub(crate) mod veto;
 pub(super) mod witness;

@@ -15,7 +15,7 @@ use crate::event::Event;
 use crate::fence::Fence;
 use crate::io::action::Action;
 use crate::io::ids::{ConnId, WorkerId};
-use crate::lease::in_sync::Veto;
+use crate::lease::in_sync::CopyRefusal;
 use crate::lease::in_sync::voter::InSyncVoter;
 use crate::lease::pair_peer::PairPeer;
 use crate::lease::record::VoteRecord;
@@ -57,7 +57,7 @@ pub(crate) struct LocalStatus {
     /// The resource runs here because an operator forced it.
     pub(crate) is_forced: bool,
     /// Why the vote that is being requested must be refused because of the in-sync set.
-    pub(crate) veto: Option<Veto>,
+    pub(crate) veto: Option<CopyRefusal>,
 }
 
 /// The sender of a vote request.

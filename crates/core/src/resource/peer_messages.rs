@@ -263,7 +263,8 @@ impl Supervisor {
 
     /// Handles the role machine's request for this node's own vote.
     pub(crate) fn on_own_vote_request(&mut self, cx: &mut Context<'_>, id: WorkerId, ask: &VoteRequest) {
-        let local = LocalStatus { veto: self.veto(ask, self.replica_status(cx.now).as_deref()), ..self.local_status() };
+        let local =
+            LocalStatus { veto: self.copy_refusal(ask, self.replica_status(cx.now).as_deref()), ..self.local_status() };
         self.inbound.on_vote_request(cx, &self.settings, Requester::Worker(id), ask, local);
         self.deliver_own_replies(cx);
     }

@@ -189,7 +189,7 @@ fn log_gate(cx: &mut Context<'_>, facts: &Facts<'_>, before: Option<&Report>, re
         cx.event(facts.settings, Event::DiscardApproved { act, ground });
     }
     if report.refused.is_some_and(Refusal::needs_operator) && !refused.is_some_and(Refusal::needs_operator) {
-        cx.event(facts.settings, Event::DiscardRefused { why: report.detail.clone().unwrap_or_default() });
+        cx.event(facts.settings, Event::DiscardRefused { why: report.detail.clone().unwrap_or_default().to_string() });
     }
     approved.map(|(act, _)| act)
 }
@@ -218,8 +218,7 @@ fn hosts_of<'a>(settings: &'a Resource, node: &'a str) -> impl Iterator<Item = S
 impl Replicas {
     /// Handles a report from the helper process.
     pub(super) fn on_copy_report(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>, id: u64, mut report: Report) {
-        report.detail = report.detail.as_deref().map(sanitize);
-        report.warnings.iter_mut().for_each(|warning| warning.text = sanitize(&warning.text));
+        report.clean(&sanitize);
         report.database = report.database.as_deref().map(sanitize);
         if report.files.is_some() {
             let Some(screened) = self.screen_files_report(report) else { return };
@@ -238,7 +237,7 @@ impl Replicas {
         self.rebuild.take_if(|copy| beside::are_in_use(&report) || report.copy.is_some_and(|new| new != *copy));
         self.note_restart(&report);
         if self.report().is_none_or(|before| before.state != report.state) {
-            let detail = report.summary().cloned();
+            let detail = report.summary();
             cx.event(facts.settings, Event::CopyChanged { state: report.state, detail });
         }
         if let Some(act) = log_gate(cx, facts, self.report(), &report) {
@@ -300,7 +299,8 @@ impl Replicas {
             if is_down && status.has_restarted {
                 return false;
             }
-            let takes_over = |it: &&Report| it.state.is_promotable() && it.doubt.is_none() && !it.sorts_differently;
+            let takes_over =
+                |it: &&Report| it.state.is_promotable() && it.veto.as_ref().is_none_or(|veto| !veto.bars(false));
             let report = status.report.as_ref().filter(takes_over);
             set.zip(report).is_some_and(|(set, report)| !set.is_retired && member::is_admitted(set, node, report))
         };

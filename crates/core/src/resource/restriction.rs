@@ -2,7 +2,9 @@
 //! test, and a barred primary gives up its role.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
+
+use hastmon_replica::{Diagnosis, Remedy};
 
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason};
@@ -38,13 +40,19 @@ impl Supervisor {
 
     /// Describes the task that has not ended, and the ways out of it.
     pub(crate) fn describe_maintenance(&self) -> Option<String> {
+        Some(self.diagnose_maintenance()?.to_string())
+    }
+
+    /// The same with typed remedies.
+    pub(crate) fn diagnose_maintenance(&self) -> Option<Diagnosis> {
         let (name, (_, Restriction { node, by, .. })) = (&self.settings.name, self.restrictions().maintenance()?);
         if !self.is_detach_overtaken() {
             return self.restrictions().describe_maintenance(name);
         }
-        Some(format!(
-            "the detach by {by} has failed, because another node had taken over. Do not use the old data on {node}, but \
-             run there: hastmonctl detach --undo {name}"
+        let undo = Remedy::on("Do not use the old data. Instead", node, format!("hastmonctl detach --undo {name}"));
+        Some(Diagnosis::new(
+            format!("the detach by {by} on {node} has failed, because another node had taken over"),
+            [undo],
         ))
     }
 

@@ -6,11 +6,12 @@ mod preparation;
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use hastmon_replica::veto::Order;
+
 use self::preparation::{Preparation, Stage};
 use super::action::Action;
 use super::shared::ShutdownMode;
 use super::{RoleMachine, RoleState};
-use crate::readiness::NoFailover;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::worker::exit::ExitReason;
@@ -68,14 +69,11 @@ impl RoleMachine {
             Some(SHUTTING_DOWN.to_string())
         } else if !quorum.holds(now) {
             Some("this node does not hold the lease".to_string())
-        } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoFailover::OtherImage)) {
-            let name = &self.base.resource.name;
-            Some(format!("{to} has another version of an image. To start that one: hastmonctl switchover {name} {to}"))
-        } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoFailover::OtherSorting)) {
-            let name = &self.base.resource.name;
-            Some(format!(
-                "{to} sorts text differently. To move there and rebuild the indexes: hastmonctl switchover {name} {to}"
-            ))
+        } else if let Some(veto) = quorum.reply_of(&to).and_then(|reply| reply.readiness.veto.as_ref())
+            && veto.order == Order::Switchover
+            && !is_named
+        {
+            Some(veto.finding(&self.base.resource.name, &to, false).text().to_string())
         } else if quorum.may_be_ready_soon(&to) {
             None
         } else {

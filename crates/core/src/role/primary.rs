@@ -221,7 +221,7 @@ impl Primary {
         if self.is_incumbent || has_passed || !self.wants_start {
             return None;
         }
-        base.eligibility().veto(|| quorum.has_alternative()).map(|why| GiveUpReason::Ineligible(why.to_string()))
+        base.eligibility().objection(|| quorum.has_alternative()).map(|why| GiveUpReason::Ineligible(why.to_string()))
     }
 
     /// How long the script could not be started, if that has lasted too long. The resource may have died in the

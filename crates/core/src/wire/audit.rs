@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use hastmon_replica::{Audit, Check, FailedCheck};
 
 use super::nv::{Fields, List, nth};
+use super::warnings::{remedies, with_remedies};
 use crate::config::MAX_NODES;
 use crate::readiness::{Cause, Verdict};
 use crate::reason::sanitize::sanitize;
@@ -50,7 +51,8 @@ pub(super) fn audit(list: &List) -> Audit {
 
 pub(super) fn with_findings(list: List, field: &str, findings: &[FailedCheck]) -> List {
     findings.iter().enumerate().fold(list, |list, (at, finding)| {
-        list.with_str(&format!("check{at}_{field}"), finding.check.as_str())
+        with_remedies(list, &format!("{at}_{field}"), &finding.remedies)
+            .with_str(&format!("check{at}_{field}"), finding.check.as_str())
             .with_str(&format!("subject{at}_{field}"), &sanitize(&finding.subject))
             .with_str(&format!("finding{at}_{field}"), &sanitize(&finding.text))
     })
@@ -59,7 +61,9 @@ pub(super) fn with_findings(list: List, field: &str, findings: &[FailedCheck]) -
 pub(super) fn findings(fields: Fields<'_>, field: &str) -> Vec<FailedCheck> {
     let one = |at| {
         let text = |name: &str| fields.str(&format!("{name}{at}_{field}")).map(sanitize);
-        Some(FailedCheck::new(Check::from_name(&text("check")?), text("subject").unwrap_or_default(), text("finding")?))
+        let failed =
+            FailedCheck::new(Check::from_name(&text("check")?), text("subject").unwrap_or_default(), text("finding")?);
+        Some(FailedCheck { remedies: remedies(fields, &format!("{at}_{field}")), ..failed })
     };
     // A status reply adds one for a server that cannot be examined.
     (0..=Audit::MAX_FINDINGS).map_while(one).collect()
@@ -68,7 +72,9 @@ pub(super) fn findings(fields: Fields<'_>, field: &str) -> Vec<FailedCheck> {
 /// Appends the verdicts of resource number `i`.
 pub(super) fn with_verdicts(mut list: List, i: usize, verdicts: &[Verdict]) -> List {
     for (j, verdict) in verdicts.iter().enumerate() {
-        list = list.with_str(&format!("verdict{i}.{j}"), &verdict.node);
+        list = list
+            .with_str(&format!("verdict{i}.{j}"), &verdict.node)
+            .with_flag(&format!("movable{i}.{j}"), verdict.allows_moves);
         for (k, (cause, text)) in verdict.causes.iter().enumerate() {
             list = list
                 .with_str(&format!("cause{i}.{j}.{k}"), cause.into())
@@ -87,6 +93,7 @@ pub(super) fn verdicts(fields: Fields<'_>, i: usize) -> Vec<Verdict> {
         Some(Verdict {
             node: fields.str(&format!("verdict{i}.{j}"))?.into(),
             causes: (0..u8::MAX).map_while(cause).collect(),
+            allows_moves: fields.flag(&format!("movable{i}.{j}")),
         })
     };
     (0..MAX_NODES).map_while(verdict).collect()

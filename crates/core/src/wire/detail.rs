@@ -505,7 +505,7 @@ mod tests {
 
     fn verdicts_on_b() -> Vec<Verdict> {
         let causes = [Vec::new(), [(crate::readiness::Cause::SlowVoter, "slow".into())].into()];
-        causes.map(|causes| Verdict { node: "b".into(), causes }).into()
+        causes.map(|causes: Vec<_>| Verdict { node: "b".into(), allows_moves: causes.is_empty(), causes }).into()
     }
 
     fn span() -> impl Strategy<Value = Duration> {

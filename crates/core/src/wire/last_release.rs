@@ -8,7 +8,8 @@
 //! |---|---|
 //! | The flag `copy_tunnels`, without which that release replicates in clear text | `wire/replication.rs` |
 //! | The first warning in place of a copy's missing detail | `wire/warnings.rs` |
-//! | Reasons as fixed sentences, which are also read if the typed fields are missing | `wire/sentences.rs` |
+//! | The flag `copy_sorts_differently`, which is only read | `wire/replication.rs` |
+//! | Reasons and vetoes as fixed sentences, which are also read if the typed fields are missing | `wire/sentences.rs` |
 //! | The empty field `Survey::settings` | `left-behind/lib.rs` |
 //! | The flag `sends_moments` | `directory/engine/wire.rs` |
 //! | `is_moment` in a redo record, for a downgrade | `directory/engine/redo.rs` |

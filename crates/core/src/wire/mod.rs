@@ -33,6 +33,7 @@ pub mod sentences;
 pub mod tag;
 pub mod v0_session;
 pub mod v0_signature;
+mod vetoes;
 mod warnings;
 
 pub mod multipath;

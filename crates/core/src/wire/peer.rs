@@ -11,18 +11,16 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 pub use self::missed::MissedNode;
-use super::MissingField;
 use super::nv::{List, nth};
 use super::probes::{probe, with_probe};
-use super::reasons;
-use super::replication;
 use super::routes::{route, with_route};
 use super::sentences::{NO_TAKEOVER, NO_VOTE};
+use super::{MissingField, reasons, replication, sentences, vetoes};
 use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_ROUTES, MAX_SHARED, SharedSettings};
 use crate::images::{self, LastStart};
 use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
-use crate::readiness::Readiness;
+use crate::readiness::{NoFailover, Readiness};
 use crate::reason::sanitize::sanitize;
 use crate::replication::ReplicaStatus;
 use crate::restriction::Restrictions;
@@ -439,8 +437,13 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = list.with_some(last_start, |list, start| list.with_str("last_start", &start.to_lines()));
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
     let list = super::findings::append(list, "findings", &reasons.findings)
-        .with_some(reasons.vote.as_ref(), |list, why| reasons::append(list, "no_vote", NO_VOTE, why))
-        .with_some(reasons.takeover.as_ref(), |list, why| reasons::append(list, "no_takeover", NO_TAKEOVER, why));
+        .with_some(reasons.vote.as_ref(), |list, why| {
+            reasons::append(list, "no_vote", &sentences::encode(NO_VOTE, why), why)
+        })
+        .with_some(reasons.takeover.as_ref(), |list, why| {
+            reasons::append(list, "no_takeover", &sentences::of_takeover(why, reasons.veto.as_ref()), why)
+        })
+        .with_some(reasons.veto.as_ref(), |list, veto| vetoes::append(list, "veto", veto));
     [
         ("script", &reasons.script),
         ("parts", &reasons.parts),
@@ -454,9 +457,17 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
 /// The texts end up in logs and on terminals, so they are cleaned here.
 fn decode_readiness(list: &List) -> Readiness {
     let message = |name| list.fields().message(name).map(|text| text.map(sanitize));
+    let mut takeover = reasons::decode(list.fields(), "no_takeover", NO_TAKEOVER);
+    let mut veto = vetoes::decode(list.fields(), "veto");
+    if let (Some(reason), None) = (&mut takeover, list.str("no_takeover_kind"))
+        && let Some(in_sentence) = sentences::veto_in(&reason.detail)
+    {
+        (reason.kind, veto) = (NoFailover::Vetoed, Some(in_sentence));
+    }
     Readiness {
         vote: reasons::decode(list.fields(), "no_vote", NO_VOTE),
-        takeover: reasons::decode(list.fields(), "no_takeover", NO_TAKEOVER),
+        takeover,
+        veto,
         needs_primary: list.flag("needs_primary"),
         has_slow_disk: list.flag("slow_disk"),
         is_unstopped: list.flag("unstopped"),

@@ -8,14 +8,14 @@ use super::sentences::{self, Sentence};
 use crate::reason::sanitize::sanitize;
 use crate::reason::{Kind, Reason};
 
-pub(super) fn append<K>(list: List, field: &str, table: &[Sentence<K>], reason: &Reason<K>) -> List
+pub(super) fn append<K>(list: List, field: &str, sentence: &str, reason: &Reason<K>) -> List
 where
     K: Kind + Into<&'static str>,
 {
     list.with_str(&format!("{field}_kind"), reason.kind.into())
         .with_str(&format!("{field}_detail"), &reason.detail)
         .with_public_form(field, &reason.detail)
-        .with_str(field, &sentences::encode(table, reason))
+        .with_str(field, sentence)
 }
 
 /// A kind of a later release becomes the default kind. The detail is cleaned, because it ends up in logs and on terminals.
@@ -57,7 +57,7 @@ mod tests {
         use strum::VariantNames as _;
         assert_eq!(crate::readiness::NoVote::VARIANTS, ["leaving", "kept", "other"]);
         let names = "not_ready broken_script starts_failed failed_before worker_silent data awaits_moment restricted \
-                     other_image other_sorting other";
+                     vetoed other";
         assert_eq!(NoFailover::VARIANTS.join(" "), names);
     }
 
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn detail_is_never_taken_for_a_kind() {
         let reason = Reason::new(NoFailover::Other, "replicated data");
-        let list = append(List::new(), "no", NO_TAKEOVER, &reason);
+        let list = append(List::new(), "no", &sentences::encode(NO_TAKEOVER, &reason), &reason);
         assert_eq!(decode(list.fields(), "no", NO_TAKEOVER), Some(reason));
     }
 }

@@ -7,12 +7,13 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::Progress;
-use hastmon_replica::{Ancestry, Branch, ClientWrites, Coverage, DiskFault, FilesReport, Kept, MAX_BRANCHES, Origin};
+use hastmon_replica::{
+    Ancestry, Branch, ClientWrites, Coverage, DiskFault, FilesReport, Kept, MAX_BRANCHES, Origin, Progress, Veto,
+};
 
 use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
-use super::warnings;
+use super::{vetoes, warnings};
 use crate::config::{MAX_NODES, NodeName};
 use crate::lease::in_sync::{Breaks, InSyncSet, OwnFloor};
 use crate::reason::sanitize::sanitize;
@@ -111,7 +112,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
         .with_some(report.progress, |list, progress| list.with_u64s("copy_progress", &progress.to_numbers()))
         .with_some(report.client_writes, |list, writes| list.with_u64s("copy_writes", &writes.to_numbers()))
-        .with_some(report.doubt.as_ref(), |list, why| list.with_str("copy_doubt", &sanitize(why)))
+        .with_some(report.veto.as_ref(), |list, veto| vetoes::append(list, "copy_doubt", veto))
         .with_some(report.eviction_limits, |list, (expiring, any)| list.with_u64s("copy_evicts", &[expiring, any]))
         .with_flag("copy_unverified", report.is_unverified)
         .with_flag("copy_files", report.files.is_some())
@@ -122,7 +123,6 @@ fn with_report(list: List, report: &Report) -> List {
         .with_flag("copy_held", report.is_held)
         .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
-        .with_flag("copy_sorts_differently", report.sorts_differently)
         // Without this flag, the last release would replicate with this node in clear text.
         .with_flag("copy_tunnels", true)
         .with_some(report.unarchived_from, |list, offset| list.with_u64("copy_unarchived", offset))
@@ -139,7 +139,7 @@ fn report(list: &List) -> Option<Report> {
     let (detail, warnings) = warnings::decode(list.fields(), "copy_detail");
     Some(Report {
         state: CopyState::from_name(list.str("copy_state")?)?,
-        detail: detail.map(sanitize),
+        detail: detail.map(|detail| detail.cleaned(&sanitize)),
         warnings,
         copy: list.u64("copy").map(CopyId),
         database: list.str("copy_database").map(sanitize),
@@ -152,7 +152,8 @@ fn report(list: &List) -> Option<Report> {
         size: list.u64("copy_size"),
         progress: list.u64s("copy_progress").and_then(Progress::from_numbers),
         client_writes: list.u64s("copy_writes").and_then(ClientWrites::from_numbers),
-        doubt: list.str("copy_doubt").map(sanitize),
+        veto: vetoes::decode(list.fields(), "copy_doubt")
+            .or_else(|| list.flag("copy_sorts_differently").then(Veto::other_sorting)),
         eviction_limits: pair(list, "copy_evicts"),
         is_unverified: list.flag("copy_unverified"),
         files: list.flag("copy_files").then(|| FilesReport {
@@ -166,7 +167,6 @@ fn report(list: &List) -> Option<Report> {
         is_busy: list.flag("copy_busy"),
         has_no_slots: list.flag("copy_no_slots"),
         unarchived_from: list.u64("copy_unarchived"),
-        sorts_differently: list.flag("copy_sorts_differently"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })
@@ -334,7 +334,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
         Some(CopyDetail {
             node: fields.str(&name("on"))?.to_owned(),
             state: fields.str(&name("state")).and_then(CopyState::from_name),
-            detail: detail.map(ToOwned::to_owned),
+            detail,
             warnings,
             is_in_sync: fields.flag(&name("in_sync")),
             is_replica_only: fields.flag(&name("replica_only")),

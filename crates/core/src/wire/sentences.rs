@@ -6,6 +6,8 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use hastmon_replica::veto::{Hazard, Veto};
+
 use crate::readiness::{NoFailover, NoVote};
 use crate::reason::{Kind, Reason};
 
@@ -44,10 +46,27 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoFailover>] = &[
         close: "",
     },
     Sentence { kind: NoFailover::Data, head: "replicated data", open: ": ", close: "" },
-    Sentence { kind: NoFailover::OtherImage, head: "it has another image", open: ": ", close: "" },
-    Sentence { kind: NoFailover::OtherSorting, head: "it sorts text differently", open: ": ", close: "" },
     Sentence { kind: NoFailover::FailedBefore, head: "its last start has failed", open: ": ", close: "" },
 ];
+
+/// The vetoes that a switchover overrides, in `no_takeover`. The last release refuses a switchover that does not name the
+/// standby only for these sentences.
+const VETOES: [(Hazard, &str); 2] =
+    [(Hazard::OtherImage, "it has another image: "), (Hazard::OtherSorting, "it sorts text differently: ")];
+
+/// The sentence to send for the reason of a standby with this veto.
+pub(super) fn of_takeover(reason: &Reason<NoFailover>, veto: Option<&Veto>) -> String {
+    match VETOES.iter().find(|(hazard, _)| veto.is_some_and(|veto| veto.hazard == *hazard)).zip(veto) {
+        Some(((_, head), veto)) => format!("{head}{}", veto.why),
+        None => encode(NO_TAKEOVER, reason),
+    }
+}
+
+/// The veto that a received sentence stands for.
+pub(super) fn veto_in(text: &str) -> Option<Veto> {
+    let (hazard, why) = VETOES.iter().find_map(|(hazard, head)| Some((*hazard, text.strip_prefix(head)?)))?;
+    Some(if hazard == Hazard::OtherSorting { Veto::other_sorting() } else { Veto::other_image(why) })
+}
 
 /// In a status reply: a missing node whose host is up while its daemon is not.
 pub(super) const NOT_LISTENING: Marker = Marker { words: "hastmon does not run there", is_prefix: false };

@@ -20,10 +20,8 @@ use hastmon_host::os::clock;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::printable;
 use hastmon_host::store::file_name::file_name;
-use hastmon_replica::cause::CauseName;
-use hastmon_replica::finding::{Finding, Source};
-use hastmon_replica::message::Message;
-use hastmon_services::images::{Answer, Goal, Notice, Report, Request};
+use hastmon_replica::finding::Source;
+use hastmon_services::images::{Answer, Goal, Report, Request};
 use tokio::sync::watch;
 
 use super::Shell;
@@ -79,22 +77,6 @@ fn goal_of(daemon: &Daemon, of: &Supervisor, request: Option<Request>) -> Goal {
     }
 }
 
-fn finding(resource: &str, node: &str, notice: &Notice) -> Finding {
-    match notice {
-        Notice::OtherVersion(services) => {
-            let summary =
-                format!("{node} has another version of the image of {}", printable::line(&services.join(", ")));
-            Finding::new(CauseName::StackCannotStart, false, Message::public(summary))
-                .because("a failover does not start that version")
-                .advise("To upgrade to it:", Some(format!("hastmonctl switchover {resource} {node}")))
-        }
-        Notice::NotCopied(why) => {
-            let summary = Message::public(format!("{node} cannot keep or copy the container images"));
-            Finding::new(CauseName::StackCannotStart, false, summary).because(printable::line(why))
-        }
-    }
-}
-
 impl Shell {
     /// Passes on what has changed in the core's last step.
     pub(super) fn update_image_goals(&mut self, daemon: &Daemon, is_stopping: bool) {
@@ -147,13 +129,14 @@ impl Shell {
 
     fn on_image_report(&mut self, resource: String, report: Report) -> Option<Input> {
         let helper = self.images.0.get_mut(&resource)?;
-        let (node, old) = (helper.goal.borrow().node.clone(), std::mem::replace(&mut helper.report, report.clone()));
+        let old = std::mem::replace(&mut helper.report, report.clone());
         let verdict = helper.verdict(resource.clone());
         if report.fault != old.fault {
             self.queue_input(verdict);
         }
-        if report.notices != old.notices {
-            let findings = report.notices.iter().map(|notice| finding(&resource, &node, notice)).collect();
+        if report.findings != old.findings {
+            let mut findings = report.findings.clone();
+            findings.iter_mut().for_each(|finding| finding.clean(&printable::line));
             self.queue_input(Input::Checked(Source::Images(resource.clone()), findings));
         }
         Some(Input::ImagesChecked { resource, images: report.images?, awaits_rehearsal: report.awaits_rehearsal })

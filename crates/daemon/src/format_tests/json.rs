@@ -67,7 +67,11 @@ fn released_json_is_read_and_written() {
         "replica_setup" => rewrite::<replica::HelperSetup>(old),
         "replica_goal" => rewrite::<hastmon_replica::Goal>(old),
         "replica_order" => Ok(with_dropped(rewrite::<replica::HelperOrder>(old)?, old, &["direct_peers"])),
-        "replica_report" => Ok(with_dropped(rewrite::<hastmon_replica::Report>(old)?, old, &["lacks_tunnels"])),
+        "replica_report" => Ok(with_dropped(
+            rewrite::<hastmon_replica::Report>(old)?,
+            old,
+            &["lacks_tunnels", "sorts_differently", "warnings"],
+        )),
         "to_probes" => rewrite::<hastmon_probes::Request>(old),
         "from_probes" => rewrite::<hastmon_probes::Report>(old),
         "fence_agent" => rewrite::<FenceAgent>(old),

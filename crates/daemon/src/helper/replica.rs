@@ -222,8 +222,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
                 }
                 Err(why) => failed(why.clone()),
             };
-            report.detail = report.detail.map(|detail| without_secrets(setup, &detail));
-            report.warnings.iter_mut().for_each(|warning| warning.text = without_secrets(setup, &warning.text));
+            report.clean(&|text| without_secrets(setup, text));
             report.audit.findings.iter_mut().for_each(|finding| finding.text = without_secrets(setup, &finding.text));
             let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
             if is_ending
@@ -263,7 +262,7 @@ fn without_counters(evidence: &Evidence) -> Evidence {
 
 /// The report on a copy whose state cannot be found out.
 pub(crate) fn failed(why: String) -> Report {
-    Report { state: CopyState::Failed, detail: Some(why), ..Report::default() }
+    Report { state: CopyState::Failed, detail: Some(why.into()), ..Report::default() }
 }
 
 fn without_secrets(setup: &HelperSetup, text: &str) -> String {

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use hastmon_part::store::replica::ReplicaSetup;
-use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use hastmon_replica::{CopyState, Evidence, Finding, Goal, Replica, Report, Topic};
 use hastmon_sys::program::now;
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -124,7 +124,11 @@ impl Replica for Handle {
             report.state = CopyState::Standby;
         }
         let is_stuck = now() > desk.reported_at + STUCK_TIME;
-        report.warn(WarningKind::Files, is_stuck.then(|| "copying hangs: check the disks, and see dmesg".to_owned()));
+        if is_stuck {
+            report.warn([Finding::of_copy(Topic::Files, "the copying of files hangs")
+                .because("copying hangs")
+                .advise("Check the disks, and see dmesg", None)]);
+        }
         report
     }
 

@@ -22,7 +22,7 @@ fn promoted_standby_with_older_files_erases_no_newer_one() {
     pair.promote(B);
     pair.follow(A, Rebuild::IfNeeded);
     pair.converge();
-    assert!(pair.reports[A].warnings.iter().any(|warning| warning.text.contains("replica recover")));
+    assert!(pair.reports[A].warnings.iter().any(|warning| warning.text().contains("replica recover")));
     assert_eq!(sh("cd a.state/trees/app/set-aside/*; grep . *"), "lost:newest\nrestored:newest");
 }
 

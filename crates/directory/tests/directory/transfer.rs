@@ -103,13 +103,15 @@ fn slow_transfer_is_reported_and_ends_when_its_file_is_gone() {
         let (frozen, before) = (Frozen, written());
         sh("mv upload a/video");
         pair.says(B, "b/video, with up to 40.0 MB left, at ");
-        pair.wait(|[_, b]| b.warnings.iter().any(|warning| warning.text.contains("b/video")));
+        pair.wait(|[_, b]| b.warnings.iter().any(|warning| warning.detail.contains("b/video")));
         sh(&format!("{removal}; echo more >>a/note"));
         drop(frozen);
         pair.converge();
         assert!(written() - before < 20 << 20, "{removal}: {}", written() - before);
         // If the primary has tracked the file, the detail still says how large files are read.
-        pair.wait(|[_, b]| b.detail.as_ref().is_none_or(|text| !text.contains("b/video")) && b.warnings.is_empty());
+        pair.wait(|[_, b]| {
+            b.detail.as_ref().is_none_or(|detail| !detail.text.contains("b/video")) && b.warnings.is_empty()
+        });
         pair.wait(|_| sh("ls b/.hastmon/app/staging").is_empty());
     }
 }

@@ -208,7 +208,7 @@ fn device_without_a_copy_is_left_alone_until_it_is_initialized() {
 #[test]
 fn smaller_device_is_reported_and_not_connected() {
     let decision = as_follower(Rebuild::IfNeeded, [12, 10, 0, 0], &Facts { room: 99, ..copy(REBOOTED, [10, 0, 0, 0]) });
-    assert!(decision.step.is_none() && decision.report.detail.unwrap().contains("1 B too small"));
+    assert!(decision.step.is_none() && decision.report.detail.unwrap().to_string().contains("1 B too small"));
 }
 
 #[test]
@@ -337,5 +337,5 @@ fn differences_that_an_operator_finds_need_a_decision() {
     let entry = Some(Entry { state: PAIRED, out_of_sync: 8192, ..Entry::default() });
     let decision = beside([10, 0, 0, 0], &Facts { entry, ..with_counter(50, copy(PAIRED, [10, 0, 0, 0])) });
     assert_eq!((decision.step, decision.report.state), (None, CopyState::Diverged));
-    assert!(decision.report.detail.unwrap().contains("replica rebuild"));
+    assert!(decision.report.detail.unwrap().to_string().contains("replica rebuild"));
 }

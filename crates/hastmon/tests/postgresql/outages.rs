@@ -172,12 +172,13 @@ mod slow {
             assert_eq!(run(db.site.hosts.command("b", "iptables").args(rule.split(' '))).code, 0);
         };
         firewall("-I");
-        let headline = "WARNING: db runs on a: b is not ready: the port of its server is not reachable";
+        let headline =
+            "WARNING: db runs on a: b can take over, with a warning: the port of its server is not reachable";
         await_one_problem(
             &db,
             "a",
             headline,
-            "WARNING: 1 of 1 resource runs; db: b is not ready: a cannot reach the server",
+            "WARNING: 1 of 1 resource runs; db: b can take over, with a warning: a cannot reach the server",
         );
         firewall("-D");
         db.settle();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hastmon_cluster::view::causes::without_numbers;
-use hastmon_cluster::view::{Cause, ClusterView, Health, NodeView, ResourceView, Severity};
+use hastmon_cluster::view::{ClusterView, Health, NodeView, ResourceView, Severity};
 use hastmon_core::alert::{Fact, LASTING, Sighting};
 use hastmon_core::types::Role;
 use sha2::{Digest as _, Sha256};
@@ -70,7 +70,7 @@ fn add_details(facts: &mut BTreeMap<Fact, Sighting>, view: &ClusterView) {
         let commands = cause.choice.iter().filter_map(|way| way.command.as_ref());
         facts.extend(commands.map(|command| (detail(command), after(delay))));
         if cause.is_absence {
-            facts.extend(remedies(cause).map(|text| (detail(text), after(delay))));
+            facts.extend(cause.with_remedy.iter().map(|text| (detail(text), after(delay))));
         } else if let Some(brief) = &cause.brief {
             facts.insert(detail(&format!("{} {brief}", cause.problem.resources.join(" "))), after(delay));
         }
@@ -84,11 +84,6 @@ fn add_details(facts: &mut BTreeMap<Fact, Sighting>, view: &ClusterView) {
 fn detail(text: &str) -> Fact {
     let digest = Sha256::digest(without_numbers(text));
     Fact::Detail(u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()))
-}
-
-/// The consequences that name a command, such as the one that lets the last of two hosts reboot alone.
-pub(super) fn remedies(cause: &Cause) -> impl Iterator<Item = &String> {
-    cause.consequences.iter().filter(|text| text.contains("hastmonctl "))
 }
 
 fn absence(view: &ClusterView, node: &NodeView) -> Sighting {
@@ -154,6 +149,8 @@ fn add_resource(
 
 #[cfg(test)]
 mod tests {
+    use hastmon_cluster::view::Cause;
+
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@ use hastmon_core::alert::{Fact, Record};
 use hastmon_core::config::masked_output;
 use hastmon_core::time::roughly;
 
-use super::facts::{MOVE, is_minority, is_moving, remedies};
+use super::facts::{MOVE, is_minority, is_moving};
 use crate::os::log::clean;
 
 /// A line of a mail may have 998 bytes.
@@ -89,9 +89,9 @@ impl Message {
                 return self.add(&format!("{} more: hastmonctl cluster", causes.len() - index));
             }
             // The commands come first, so that the limit of the length does not drop them.
-            let mut consequences: Vec<String> = remedies(cause).cloned().collect();
+            let mut consequences = cause.with_remedy.clone();
             if cause.problem.level == Severity::Critical {
-                let others = cause.consequences.iter().filter(|text| remedies(cause).all(|remedy| remedy != *text));
+                let others = cause.consequences.iter().filter(|text| !cause.with_remedy.contains(text));
                 consequences.extend(others.cloned());
             }
             let mut length = self.details.len() + cause.problem.text.len();

@@ -3,7 +3,7 @@
 use hastmon_config::Resource;
 use hastmon_replica::{CopyId, Position};
 
-use super::{InSyncSet, OwnFloor, Veto};
+use super::{CopyRefusal, InSyncSet, OwnFloor};
 use crate::rules::{Rule, is_disabled};
 use crate::two_node::is_pair;
 
@@ -181,19 +181,19 @@ impl InSyncVoter {
     ///
     /// # Errors
     /// Returns why the candidate must not get the vote.
-    pub fn judge(&self, candidate: &Candidate<'_>, needs_set: bool) -> Result<(), Veto> {
+    pub fn judge(&self, candidate: &Candidate<'_>, needs_set: bool) -> Result<(), CopyRefusal> {
         let Some(known) = &self.newest else {
             let promises_nothing = !needs_set && candidate.set.is_some_and(|set| !set.is_synchronous);
-            return if candidate.is_first_start || promises_nothing { Ok(()) } else { Err(Veto::NoSet) };
+            return if candidate.is_first_start || promises_nothing { Ok(()) } else { Err(CopyRefusal::NoSet) };
         };
         if known.is_retired {
-            return if candidate.is_first_start { Ok(()) } else { Err(Veto::NoSet) };
+            return if candidate.is_first_start { Ok(()) } else { Err(CopyRefusal::NoSet) };
         }
         // The winner derives its first version from the one that it knows.
         if candidate.set.is_none_or(|set| known.outranks(set)) {
-            return Err(Veto::NewerSet);
+            return Err(CopyRefusal::NewerSet);
         }
-        let (copy, offset) = candidate.copy.ok_or(Veto::NoCopy)?;
+        let (copy, offset) = candidate.copy.ok_or(CopyRefusal::NoCopy)?;
         if known.is_synchronous && !candidate.is_fuller { known.admits(candidate.node, copy, offset) } else { Ok(()) }
     }
 }

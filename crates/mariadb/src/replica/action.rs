@@ -9,7 +9,7 @@ use hastmon_part::backoff::Backoff;
 use hastmon_part::job::Job;
 use hastmon_part::server::listening::Expected;
 use hastmon_part::store::replica::ReplicaSetup;
-use hastmon_replica::{CopyState, Goal, Ground, Report, human_bytes};
+use hastmon_replica::{CopyState, Diagnosis, Goal, Ground, Remedy, Report, human_bytes};
 use hastmon_sys::program::now;
 use rustix::process::Signal;
 
@@ -110,17 +110,15 @@ impl Actions {
             }
             (_, Some(Failure { step: Step::Launch(_), why, .. })) if matches!(goal, Goal::Follow { .. }) => {
                 let ReplicaSetup { node, resource, .. } = setup;
-                (
-                    CopyState::Failed,
-                    format!("{why:.250}. If the data is damaged, run on {node}: hastmonctl replica rebuild {resource}"),
-                )
+                let detail = Diagnosis::new(why, [Remedy::rebuild("If the data is damaged", resource, node)]);
+                return Report { state: CopyState::Failed, detail: Some(detail), ..report };
             }
             (_, Some(Failure { why, .. })) if !report.state.is_promotable() => (CopyState::Failed, why.clone()),
             (_, Some(Failure { why, .. })) if report.refused.is_none() => (report.state, why.clone()),
             (Some((Step::Launch(_), ..)), _) => (CopyState::Preparing, "starting the server".to_owned()),
             _ => return report,
         };
-        Report { state, detail: Some(detail), ..report }
+        Report { state, detail: Some(detail.into()), ..report }
     }
 }
 

@@ -10,8 +10,7 @@ use hastmon_part::store::channel::Stream;
 use hastmon_part::store::replica::ReplicaSetup;
 use hastmon_part::unchanged::Unchanged;
 use hastmon_replica::{
-    Check, CopyId, CopyState, DiskFault, Evidence, FailedCheck, Goal, LeaderReport, Member, Report, Warning,
-    WarningKind,
+    Check, CopyId, CopyState, DiskFault, Evidence, FailedCheck, Finding, Goal, LeaderReport, Member, Report, Topic,
 };
 use hastmon_sys::program::now;
 
@@ -180,7 +179,7 @@ impl Primary {
         if self.instance.has(Mark::LogClosed) {
             (report.has_unlogged_writes, report.unproven) = (true, Some(UNLOGGED.to_owned()));
             report.detail =
-                Some(format!("{UNLOGGED}. hastmon restarts it as soon as it can write to its data directory"));
+                Some(format!("{UNLOGGED}. hastmon restarts it as soon as it can write to its data directory").into());
         }
         self.warn(seen, &mut report);
         report
@@ -260,31 +259,24 @@ impl Primary {
             .as_ref()
             .is_some_and(|leader| leader.waits_since.is_some() && leader.floor >= leader.waits_since);
         self.unacknowledged = count.filter(|_| has_joined || self.unacknowledged.is_some());
-        let mut warn = |subject: &str, text: &str| {
-            report.add_warning(Warning {
-                kind: WarningKind::CommitWait,
-                subject: subject.to_owned(),
-                text: text.to_owned(),
-            });
-        };
+        let warning = |subject, summary| Finding::of_copy(Topic::CommitWait, summary).about(subject);
         if now() < self.exception_until {
-            warn("kill", text);
+            report.warn([warning("kill", "a commit has not waited for the standby").because(text)]);
         }
         if self.has_outsider {
-            warn(
-                "replica",
-                "a replica outside hastmon acknowledges commits, so no standby is in sync. Run there: \
-                STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled=0; START SLAVE",
-            );
+            let fix = "STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled=0; START SLAVE";
+            report.warn([warning("replica", "a foreign replica acknowledges commits made")
+                .because("a replica outside hastmon acknowledges commits, so no standby is in sync")
+                .advise("Run on that replica:", Some(fix.into()))]);
         }
         if seen.applied.has_other_domain() {
-            warn(
-                "domain",
+            report.warn([warning("domain", "a failover could lose commits made").because(
                 "a session has set gtid_domain_id; a replica can count as in sync before it has such transactions",
-            );
+            )]);
         }
         if let Some(Err(why)) = &self.admitted {
-            warn("accounts", &format!("cannot set the accounts of the replicas: {why}"));
+            let text = format!("cannot set the accounts of the replicas: {why}");
+            report.warn([warning("accounts", "the replicas' accounts cannot be set").because(text)]);
         }
     }
 }

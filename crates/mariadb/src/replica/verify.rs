@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hastmon_part::job::Job;
 use hastmon_part::store::channel::Channel;
+use hastmon_replica::{Finding, Topic};
 use hastmon_sys::program::now;
 use hastmon_sys::sync::lock;
 
@@ -155,15 +156,22 @@ impl Verifier {
         self.error.is_some() && self.unconfirmed_since.is_some_and(|since| now() >= since + WARN_AFTER)
     }
 
-    pub(super) fn warning(&self) -> Option<String> {
+    pub(super) fn warning(&self) -> Option<Finding> {
         let progress = lock(&self.progress);
         self.unconfirmed_since.filter(|since| progress.is_suspect || now() >= *since + WARN_AFTER)?;
-        Some(match (&self.error, &progress.table) {
-            (Some(why), _) => format!("its tables cannot be compared with the primary's: {why}"),
-            (None, Some((table, why))) => {
-                format!("{table} {why}, and is being compared with the primary's; a move waits for that")
+        let (summary, text) = match (&self.error, &progress.table) {
+            (Some(why), _) => {
+                ("tables cannot be compared", format!("its tables cannot be compared with the primary's: {why}"))
             }
-            (None, None) => "its server has not answered a check of the primary's test commit".to_owned(),
-        })
+            (None, Some((table, why))) => (
+                "a changed table is still being compared",
+                format!("{table} {why}, and is being compared with the primary's; a move waits for that"),
+            ),
+            (None, None) => (
+                "a test commit is not confirmed",
+                "its server has not answered a check of the primary's test commit".to_owned(),
+            ),
+        };
+        Some(Finding::of_copy(Topic::Comparison, summary).because(text))
     }
 }

@@ -1,6 +1,6 @@
 //! A copy that counts as in sync has the primary's rows.
 
-use hastmon_replica::{Act, CopyState, Refusal, WarningKind};
+use hastmon_replica::{Act, CopyState, Refusal, Topic};
 
 use crate::cluster::{Cluster, Node};
 use crate::{A, B, ORDER, orders};
@@ -255,7 +255,7 @@ mod slow {
         cluster.until(B, |node| node.shell("cat data/hastmon-tables.json").contains(r#""extent":"AllRows""#));
         (cluster.primary, cluster.nodes[A].is_on) = (None, false);
         cluster.until(B, |node| node.report.state == CopyState::Standby);
-        assert_eq!(cluster.nodes[B].report.doubt, None);
+        assert_eq!(cluster.nodes[B].report.veto, None);
     }
 
     #[test]
@@ -274,8 +274,8 @@ mod slow {
         );
         cluster.catch_up(B);
         (cluster.primary, cluster.nodes[A].is_on) = (Some(B), false);
-        cluster.until(B, |node| node.report.doubt.is_some());
-        let why = cluster.nodes[B].report.doubt.as_ref().unwrap();
+        cluster.until(B, |node| node.report.veto.is_some());
+        let why = cluster.nodes[B].report.veto.as_ref().unwrap().why.clone();
         assert!(why.contains("`second` may differ"), "{why}");
     }
 
@@ -283,7 +283,7 @@ mod slow {
     fn no_move_begins_before_a_large_table_is_compared() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         create_wide(&cluster.nodes[A], "id INT AUTO_INCREMENT PRIMARY KEY");
-        let doubts = |node: &Node| node.report.doubt.as_ref().is_some_and(|why| why.contains("`wide` may differ"));
+        let doubts = |node: &Node| node.report.veto.as_ref().is_some_and(|veto| veto.why.contains("`wide` may differ"));
         cluster.until(B, doubts);
         // The doubt outlasts the primary and the helper.
         (cluster.primary, cluster.nodes[A].is_on, cluster.nodes[B].replica) = (None, false, None);
@@ -292,7 +292,7 @@ mod slow {
         (cluster.primary, cluster.nodes[A].is_on) = (Some(A), true);
         cluster.prove();
         assert!(cluster.nodes[B].shell("cat data/hastmon-tables.json").contains(r#""pending":{}"#));
-        assert_eq!(cluster.nodes[B].report.doubt, None);
+        assert_eq!(cluster.nodes[B].report.veto, None);
     }
 
     #[test]
@@ -503,7 +503,7 @@ mod slow {
         // Only one row in a late range gets another value. The new name has a special form in the file system.
         cluster.nodes[A].sql("SET NAMES utf8mb4; RENAME TABLE shop.`bü-s` TO shop.aux");
         cluster.nodes[A].sql("ALTER TABLE shop.aux ADD token CHAR(36) DEFAULT (IF(id = ~2999, MD5(UUID()), ''))");
-        cluster.until(B, |node| node.report.warnings.iter().any(|warning| warning.kind == WarningKind::Comparison));
+        cluster.until(B, |node| node.report.warnings.iter().any(|warning| warning.topic == Topic::Comparison));
         await_clone(&mut cluster, B);
         let tokens = |node: &Node| node.sql("SELECT MAX(token) FROM shop.aux");
         assert_eq!(tokens(&cluster.nodes[B]), tokens(&cluster.nodes[A]));

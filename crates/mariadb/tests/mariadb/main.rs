@@ -169,6 +169,14 @@ fn cold_copy_laid_over_the_data_is_another_database() {
     assert_eq!(cluster.nodes[A].sql("SELECT * FROM shop.orders; SELECT * FROM hastmon.notes"), "");
 }
 
+/// The statements of the first remedy.
+fn command(warning: &hastmon_replica::Finding) -> &str {
+    let Some(hastmon_replica::Remedy::Advice(_, Some(command))) = warning.remedies.first() else {
+        panic!("{warning:?}")
+    };
+    command
+}
+
 mod helper_process {
     /// The entry point through which the tests launch a server.
     #[test]
@@ -254,7 +262,7 @@ mod slow {
         cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY");
         cluster.until(A, |node| node.says("MEMORY"));
         for warning in &cluster.nodes[A].report.warnings {
-            cluster.nodes[A].sql(warning.text.split_once("primary: ").unwrap().1);
+            cluster.nodes[A].sql(command(warning));
         }
         cluster.nodes[A].sql("SET GLOBAL read_only = 1, GLOBAL sync_binlog = 0");
         cluster.nodes[B].shell("echo no_such_option=1 >>my.cnf");
@@ -585,7 +593,7 @@ mod slow {
         cluster.nodes[A].sql("UPDATE mysql.global_priv SET Priv = '{}' WHERE User = 'mysql'");
         cluster.until(A, |node| node.says("could not log in"));
         let warning = cluster.nodes[A].report.warnings.iter().find(|warning| warning.subject == "login").unwrap();
-        cluster.nodes[A].sql(warning.text.split_once("primary: ").unwrap().1);
+        cluster.nodes[A].sql(command(warning));
         cluster.until(A, |node| node.report.warnings.is_empty());
         cluster.nodes[A].sql(remove);
         cluster.nodes.iter_mut().for_each(Node::lose_power);

@@ -61,7 +61,7 @@ pub(super) fn parse_answer(output: &str) -> Result<Answer, String> {
             ("generation", value) => generation = number(value)?,
             ("port", value) => report.port = Some(value.parse().map_err(|_| expected("a TCP port"))?),
             ("database", value) => report.database = Some(last_lines(value)),
-            ("detail", value) => report.detail = Some(last_lines(value)),
+            ("detail", value) => report.detail = Some(last_lines(value).into()),
             ("branch", value) => {
                 let branches = &mut report.ancestry.branches;
                 let branch = parse_branch(value).filter(|new| branches.last().is_none_or(|old| old.begin <= new.begin));
@@ -125,7 +125,7 @@ mod tests {
     fn report_is_parsed_and_mistakes_are_named() {
         let report = parse_position("state=standby\r\ncopy=fF\n\noffset=7\ngeneration=2\ndetail=a=\x1bb").unwrap();
         assert_eq!((report.copy, report.position), (Some(CopyId(255)), Some(Position { generation: 2, offset: 7 })));
-        assert_eq!((report.state, report.detail.as_deref()), (CopyState::Standby, Some("a=b")));
+        assert_eq!((report.state, report.detail), (CopyState::Standby, Some("a=b".into())));
         for (output, expected) in [
             ("", "no state="),
             ("state=up", "one of empty, down"),

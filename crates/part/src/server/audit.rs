@@ -47,7 +47,7 @@ const SPARE_INODES: u64 = 1000;
 
 /// One examination of the local server.
 #[derive(Default)]
-pub struct Sample {
+pub struct Sample<T = ()> {
     /// Settings are compared only between servers with the same value. Change it with the selection of settings.
     pub scheme: String,
     /// The settings that matter to clients. `None` exempts one from the comparison.
@@ -61,12 +61,14 @@ pub struct Sample {
     /// Some checks have no result yet.
     pub is_pending: bool,
     /// The input of the next examination.
-    pub memory: Memory,
+    pub memory: Memory<T>,
 }
 
 /// The values that one examination passes to the next.
 #[derive(Clone, Default)]
-pub struct Memory {
+pub struct Memory<T = ()> {
+    /// The values that only one kind of server has.
+    pub own: T,
     /// A time, and how much of the log a standby had received by then.
     pub received: (Duration, u64),
     /// The databases and addresses to try next.
@@ -132,14 +134,14 @@ impl<T: Send + 'static> Rounds<T> {
 }
 
 /// Examines the local server, and tests the ports of the other nodes.
-pub struct Auditor {
+pub struct Auditor<T = ()> {
     key: String,
     peers: Vec<(String, Vec<String>)>,
     ports: Vec<(String, u16)>,
-    samples: Rounds<Result<Sample, String>>,
+    samples: Rounds<Result<Sample<T>, String>>,
     connections: Rounds<Vec<(String, String)>>,
     sampled_at: Duration,
-    memory: Memory,
+    memory: Memory<T>,
     /// Whether the server is writable, while it can be tried.
     role: Option<bool>,
     /// The findings of the last round, including those that await their confirmation.
@@ -148,7 +150,7 @@ pub struct Auditor {
     audit: Audit,
 }
 
-impl Auditor {
+impl<T: Clone + Default + Send + 'static> Auditor<T> {
     /// An auditor that has examined nothing yet.
     pub fn new(setup: &ReplicaSetup) -> Self {
         Self {
@@ -172,10 +174,10 @@ impl Auditor {
         &mut self,
         (report, is_prepared): (Report, bool),
         evidence: &Evidence,
-        prepare: impl FnOnce(Memory) -> W,
+        prepare: impl FnOnce(Memory<T>) -> W,
     ) -> Report
     where
-        W: FnOnce() -> Result<Sample, String> + Send + 'static,
+        W: FnOnce() -> Result<Sample<T>, String> + Send + 'static,
     {
         self.test_ports(&evidence.ports);
         let role = (report.state.is_promotable() && is_prepared).then_some(report.state == CopyState::Writable);
@@ -210,7 +212,7 @@ impl Auditor {
         self.audit.error.is_none() && now() < self.sampled_at + INTERVAL + MAX_LATENESS
     }
 
-    fn record(&mut self, Sample { scheme, settings, space, replay, findings, is_pending, memory }: Sample) {
+    fn record(&mut self, Sample { scheme, settings, space, replay, findings, is_pending, memory }: Sample<T>) {
         let (findings, is_pending) = self.confirm(if self.role.is_some() { findings } else { Vec::new() }, is_pending);
         let scheme = if settings.is_empty() { 0 } else { digest(&self.key, "", &scheme) };
         let (settings, unreached) = (digests(&self.key, settings), std::mem::take(&mut self.audit.unreached));
@@ -221,7 +223,9 @@ impl Auditor {
     /// Returns the findings that the last round had too, and whether any check awaits its result. Hastens the next round
     /// if so.
     fn confirm(&mut self, mut found: Vec<FailedCheck>, is_pending: bool) -> (Vec<FailedCheck>, bool) {
-        found.sort();
+        found.sort_by(|one, other| {
+            (one.check, &one.subject, &one.text).cmp(&(other.check, &other.subject, &other.text))
+        });
         found.dedup_by(|one, other| one.is_same(other));
         found.truncate(Audit::MAX_FINDINGS);
         let before = std::mem::replace(&mut self.suspected, found.clone());

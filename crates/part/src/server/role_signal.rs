@@ -123,7 +123,7 @@ mod tests {
         let mut signal = RoleSignal { base: run.path().join("role"), pipe: None };
         let report = |state| Report { state, ..Report::default() };
         let streaming = report(CopyState::Streaming);
-        let repeated = Report { detail: Some("being promoted".to_owned()), ..streaming.clone() };
+        let repeated = Report { detail: Some("being promoted".into()), ..streaming.clone() };
         assert!(signal.watch(false).check_interval.is_zero());
         let changes = [
             (report(CopyState::Down), true),

@@ -83,7 +83,7 @@ impl Tunnels {
             && let Some(entrance) = self.entrances.get(&primary.member.node)
             && let Some(why) = &*lock(&entrance.error)
         {
-            report.detail = Some(format!("cannot replicate from {}: {why}", primary.member.node));
+            report.detail = Some(format!("cannot replicate from {}: {why}", primary.member.node).into());
         }
     }
 

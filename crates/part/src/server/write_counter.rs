@@ -80,7 +80,7 @@ impl WriteCounter {
         }
         report.client_writes = self.result;
         if report.refused == Some(Refusal::Acknowledged) && self.result.is_none() && now() < self.began + PATIENCE {
-            (report.refused, report.detail) = (None, Some("looking for writes that the primary lacks".to_owned()));
+            (report.refused, report.detail) = (None, Some("looking for writes that the primary lacks".into()));
         }
     }
 

@@ -117,7 +117,7 @@ impl DiskWatch {
         report.disk = worst.as_ref().map(|(fault, _)| *fault);
         if let Some((fault, directory)) = worst.filter(|(fault, _)| fault.is_failure() && report.state.is_promotable())
         {
-            report.detail = Some(format!("{}: {fault}", directory.display()));
+            report.detail = Some(format!("{}: {fault}", directory.display()).into());
         }
         report
     }

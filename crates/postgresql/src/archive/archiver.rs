@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hastmon_part::job::Job;
 use hastmon_part::store::kept::size_of;
-use hastmon_replica::{CopyState, Kept, Position, Report, WarningKind};
+use hastmon_replica::{CopyState, Finding, Kept, Position, Report, Topic};
 use hastmon_sys::program::now;
 
 use super::backlog::{COMMAND_TIMEOUT, archive, archive_script, copy_all, directories, mark, tidy, waiting};
@@ -80,7 +80,7 @@ impl Archiver {
             (Some(_), _) if now() < self.end.1 => {}
             (Some(end), _) => self.end = (inherited::unarchived_from(instance, end), now() + END_INTERVAL),
             (None, Some(offset)) if report.state == CopyState::Streaming => {
-                report.warn(WarningKind::Record, inherited::record(instance, offset).err());
+                report.warn(inherited::record(instance, offset).err().map(Finding::unsaved_record));
             }
             (None, _) => {}
         }
@@ -91,7 +91,7 @@ impl Archiver {
         // Only these copies are known to have the cluster's history.
         let may_archive = matches!(report.state, CopyState::Streaming | CopyState::Writable);
         self.work(instance, may_archive, if instance.path(Entry::UnarchivedFrom).exists() { written } else { None });
-        report.warn(WarningKind::Archive, self.problem());
+        report.warn(self.problem());
     }
 
     fn work(&mut self, instance: &Instance, may_archive: bool, promoted: Option<Position>) {
@@ -108,9 +108,10 @@ impl Archiver {
         }
     }
 
-    fn problem(&self) -> Option<String> {
+    fn problem(&self) -> Option<Finding> {
         let Progress { files, failure, .. } = &self.progress;
-        failure.as_ref().map(|why| format!("the archive lacks {files} of this node's WAL files: {why}"))
+        let text = format!("the archive lacks {files} of this node's WAL files: {}", failure.as_ref()?);
+        Some(Finding::of_copy(Topic::Archive, "some WAL is not archived").because(text))
     }
 
     pub(crate) fn kept(&self, instance: &Instance) -> Option<Kept> {

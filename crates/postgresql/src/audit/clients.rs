@@ -7,13 +7,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_part::server::audit::{
-    Handshake, Memory, TRY_TIMEOUT, Tried, Waits, not_listening, try_address, unheard_address,
-};
+use hastmon_part::server::audit::{Handshake, TRY_TIMEOUT, Tried, Waits, not_listening, try_address, unheard_address};
 use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::program::now;
 
-use super::sorting;
+use super::{Memory, sorting};
 use crate::cluster::{Cluster, ROLE};
 use crate::connection::{Connection, DatabaseLock, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try};
 use crate::instance::Instance;

@@ -1,9 +1,11 @@
 //! Tests a server for an expiring certificate, replaced code, and unlogged rows.
 
 use bytes::BytesMut;
-use hastmon_part::server::hazards::{Certificate, Hazards, TlsServer};
+use hastmon_part::server::hazards::{Certificate, TlsServer};
+use hastmon_replica::{Finding, Topic};
 use postgres_protocol::message::frontend;
 
+use super::Memory;
 use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::instance::Instance;
@@ -22,7 +24,7 @@ pub(super) fn test(
     (instance, postmaster): (&Instance, &Postmaster),
     cluster: &Cluster,
     connection: &mut Connection,
-    hazards: &mut Hazards,
+    Memory { hazards, own: unlogged_files, .. }: &mut Memory,
 ) -> Result<(), String> {
     let [is_standby, ssl, file, loaded_at] = connection.routine_row(STATE)?;
     let is_primary = is_standby == "f";
@@ -41,12 +43,15 @@ pub(super) fn test(
         hazards.certificate = Certificate::read(&server, loaded_at);
     }
     hazards.replaced.test(&postmaster.pid.to_string(), &cluster.resource, &cluster.node, is_primary);
-    hazards.unlogged_warning = None;
+    hazards.of_primary = None;
     if is_primary {
-        hazards.unlogged_warning = match unlogged::databases_with_rows(instance, &mut hazards.unlogged_files) {
+        let rows = match unlogged::databases_with_rows(instance, unlogged_files) {
             Ok(oids) => describe_unlogged(connection, &oids)?,
             Err(why) => Some(format!("unlogged tables may have rows, which every move or restart drops: {why}")),
         };
+        let warning = Finding::of_copy(Topic::Unlogged, "a move would empty the unlogged tables");
+        let warning = warning.advise("To keep such rows, first run ALTER TABLE ... SET LOGGED", None);
+        hazards.of_primary = rows.map(|text| warning.because(text));
     }
     Ok(())
 }
@@ -66,8 +71,5 @@ fn describe_unlogged(connection: &mut Connection, oids: &[String]) -> Result<Opt
         _ if count <= MAX_NAMED => format!("databases {names}"),
         _ => format!("databases {names} and {} more", count - MAX_NAMED),
     };
-    Ok(Some(format!(
-        "unlogged tables in {place} have rows, which every switchover, restart or failover drops. To keep such rows, \
-         first run ALTER TABLE ... SET LOGGED"
-    )))
+    Ok(Some(format!("unlogged tables in {place} have rows, which every switchover, restart or failover drops")))
 }

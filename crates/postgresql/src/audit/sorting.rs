@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hastmon_part::server::audit::Memory;
 use hastmon_replica::Audit;
 
+use super::Memory;
 use crate::connection::{Connection, QueryError};
 use crate::instance::Instance;
 

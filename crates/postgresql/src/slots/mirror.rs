@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hastmon_replica::{Upstream, Warning, WarningKind};
+use hastmon_replica::{Finding, Topic, Upstream};
 
 use super::plan::{self, Change, Log, Slot};
 use super::{FEEDBACK, NOT_SYNCHRONIZED, of_users};
@@ -26,7 +26,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) files: Vec<SlotFile>,
-    pub(super) warnings: Vec<Warning>,
+    pub(super) warnings: Vec<Finding>,
     /// The first mirror that PostgreSQL maintains and that is behind its slot, with its position.
     pub(super) behind: Option<(String, Option<u64>)>,
 }
@@ -137,10 +137,14 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
         };
         if let Err(why) = work.change(name, source, change) {
             let text = format!("the replication slot {name} would not survive a failover: {why}");
-            work.round.warnings.push(Warning { kind: WarningKind::Slot, subject: name.to_owned(), text });
+            work.round.warnings.push(warning(text).about(name));
         }
     }
     Ok(work.round)
+}
+
+pub(super) fn warning(text: String) -> Finding {
+    Finding::of_copy(Topic::Slot, "a replication slot would not survive a failover").because(text)
 }
 
 struct Work<'a> {

@@ -1,15 +1,15 @@
 //! The warnings about certificates, replaced libraries and unlogged rows.
 
-use hastmon_replica::{Audit, WarningKind};
+use hastmon_replica::{Audit, Topic};
 use hastmon_testing::certificate::issue;
 
 use crate::detail;
 use crate::node::{Node, finish, until};
 
-const KINDS: [WarningKind; 3] = [WarningKind::Certificate, WarningKind::Replaced, WarningKind::Unlogged];
+const KINDS: [Topic; 3] = [Topic::Certificate, Topic::Replaced, Topic::Unlogged];
 
 fn shown(node: &Node) -> [bool; 3] {
-    KINDS.map(|kind| node.report.warnings.iter().any(|warning| warning.kind == kind))
+    KINDS.map(|kind| node.report.warnings.iter().any(|warning| warning.topic == kind))
 }
 
 #[test]

@@ -50,8 +50,8 @@ fn fails(client: Child) -> bool {
 
 /// The detail and all warnings.
 fn detail(node: &Node) -> String {
-    let warnings = node.report.warnings.iter().map(|warning| &warning.text);
-    node.report.detail.iter().chain(warnings).cloned().collect::<Vec<_>>().join("; ")
+    let warnings = node.report.warnings.iter().map(|warning| warning.explanation().to_string());
+    node.report.detail.iter().map(ToString::to_string).chain(warnings).collect::<Vec<_>>().join("; ")
 }
 
 /// The directory of the kept data with this description.

@@ -196,7 +196,9 @@ mod slow {
         COPY (SELECT) TO PROGRAM 'cat >locked'; SELECT pg_sleep(300)",
         );
         a.shell("for n in $(seq 600); do [ -e \"$PGDATA/locked\" ] && exit; sleep 0.1; done; false");
-        until(&mut [&mut a], |a| a.report.detail.as_ref().is_some_and(|detail| detail.contains("catalog is locked")));
+        until(&mut [&mut a], |a| {
+            a.report.detail.as_ref().is_some_and(|detail| detail.text.contains("catalog is locked"))
+        });
         assert_eq!(a.report.state, CopyState::Writable);
         until(&mut [&mut a], |a| a.report.state == CopyState::Failed);
         assert!(began.elapsed().unwrap() >= Duration::from_secs(15));

@@ -4,16 +4,15 @@
 //! The server's messages are only quoted. The files count as the cause once the server has failed with them, has started
 //! without them, and has failed with them again. That covers every kind of damage, and spares them for all other causes.
 
-use hastmon_replica::{Act, Ancestry, CopyState, Evidence, Goal, Position, Rebuild, Refusal, Report, authorize};
+use hastmon_replica::{
+    Act, Ancestry, CopyState, Diagnosis, Evidence, Goal, Position, Rebuild, Refusal, Remedy, Report, authorize,
+};
 
 use super::{Decision, Facts, Step, discard, is_ordered};
 
-/// The daemon cuts a longer detail, which would remove the command at its end.
-const MAX_DETAIL_CHARS: usize = 300;
-
 /// What is known about the reason why the server does not start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) enum Diagnosis {
+pub(crate) enum StartFailure {
     /// No launch has failed, or the server fails without its files too.
     #[default]
     Nothing,
@@ -25,7 +24,7 @@ pub(crate) enum Diagnosis {
     Unloadable,
 }
 
-impl Diagnosis {
+impl StartFailure {
     /// The diagnosis after a server has exited before it had loaded its data.
     pub(crate) const fn after_exit(self, was_trial: bool) -> Self {
         match (self, was_trial) {
@@ -55,7 +54,7 @@ pub(crate) enum Damage {
 /// A server that is not running, or that tries again to load files that it has rejected.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Down<'a> {
-    pub(crate) diagnosis: Diagnosis,
+    pub(crate) diagnosis: StartFailure,
     pub(crate) damage: Damage,
     /// No server runs, and the pause after the last launch is over.
     pub(crate) may_launch: bool,
@@ -96,15 +95,15 @@ pub(super) fn decide_while_down(goal: &Goal, facts: &Facts<'_>, down: &Down<'_>,
     let launch = down.may_launch.then_some(Step::Launch);
     let judged = hastmon_replica::Facts { is_empty: down.damage == Damage::Harmless, ..Default::default() };
     match (down.diagnosis, down.damage) {
-        (Diagnosis::Nothing, _) => starting(facts).taking(launch),
-        (Diagnosis::Failed, _) => starting(facts).taking(Some(Step::LaunchTrial)),
+        (StartFailure::Nothing, _) => starting(facts).taking(launch),
+        (StartFailure::Failed, _) => starting(facts).taking(Some(Step::LaunchTrial)),
         (_, Damage::Unexamined) => repairing(facts).taking(Some(Step::Examine)),
         (_, Damage::InWork) => repairing(facts),
-        (Diagnosis::StartsWithoutFiles, _) => match authorize(Act::TrimLog, &judged, evidence) {
+        (StartFailure::StartsWithoutFiles, _) => match authorize(Act::TrimLog, &judged, evidence) {
             Ok(approval) => repairing(facts).taking(Some(Step::Repair(approval))),
             Err(_) => starting(facts).taking(launch),
         },
-        (Diagnosis::Unloadable, _) => {
+        (StartFailure::Unloadable, _) => {
             let decision = give_up_files(goal, facts, down, evidence);
             // The cause may end, for example a lack of memory.
             Decision { step: decision.step.or(launch), ..decision }
@@ -128,31 +127,26 @@ fn give_up_files(goal: &Goal, facts: &Facts<'_>, down: &Down<'_>, evidence: &Evi
         judged.is_ordered = is_ordered(goal, Some(facts.idle_copy));
         return match authorize(Act::Clone, &judged, evidence) {
             Ok(approval) => discard(facts, approval),
-            Err(refusal) => unloadable(facts, &refusal.explain(resource, node), Some(refusal)),
+            Err(refusal) => unloadable(facts, refusal.explain(resource, node), Some(refusal)),
         };
     }
     let is_repairable = down.damage == Damage::Lossy;
     match authorize(Act::DropDamaged, &judged, evidence) {
         Ok(approval) if is_repairable => repairing(facts).announcing(approval, Step::Repair(approval)),
         Ok(approval) => discard(facts, approval),
-        Err(_) if evidence.has_spare => unloadable(facts, "waiting for a primary to copy from", None),
+        Err(_) if evidence.has_spare => unloadable(facts, "waiting for a primary to copy from".into(), None),
         Err(refusal) => {
-            let loss = if is_repairable { "to cut the log there" } else { "to start empty" };
-            let advice = format!(
-                "on {node}, to use another node's data: hastmonctl replica rebuild {resource}; {loss}: hastmonctl replica \
-                 confirm {resource}"
-            );
-            unloadable(facts, &advice, Some(refusal))
+            let loss = if is_repairable { "Or to cut the log there" } else { "Or to start empty" };
+            let remedies =
+                [Remedy::rebuild("To use another node's data", resource, node), Remedy::confirm(loss, resource, node)];
+            unloadable(facts, Diagnosis::new("it is left as it is", remedies), Some(refusal))
         }
     }
 }
 
 /// The report names a copy, so that an operator can order its replacement.
-fn unloadable(facts: &Facts<'_>, advice: &str, refused: Option<Refusal>) -> Decision {
+fn unloadable(facts: &Facts<'_>, next: Diagnosis, refused: Option<Refusal>) -> Decision {
     let what = format!("the server cannot load its files: {}", facts.launch_error.unwrap_or_default());
-    let room = MAX_DETAIL_CHARS.saturating_sub(advice.chars().count() + "...; ".len());
-    let shown: String = what.chars().take(room).collect();
-    let detail = format!("{shown}{}; {advice}", if shown == what { "" } else { "..." });
-    let report = facts.report(CopyState::Failed, detail).report;
+    let report = facts.report(CopyState::Failed, next.after(&what)).report;
     Decision { step: None, report: Report { copy: Some(facts.idle_copy), refused, ..report } }
 }

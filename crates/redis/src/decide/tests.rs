@@ -71,7 +71,7 @@ fn failover_does_not_wait_for_the_save_of_redundant_data() {
 #[test]
 fn refusal_after_a_failed_save_quotes_the_server() {
     let report = follow_with(Answer { save: Save::Failed, save_error: Some("ERR x"), ..Answer::default() }, 150).report;
-    assert!(report.refused == Some(Refusal::NoRoom) && report.detail.unwrap().contains("ERR x"));
+    assert!(report.refused == Some(Refusal::NoRoom) && report.detail.unwrap().to_string().contains("ERR x"));
 }
 
 #[test]
@@ -136,14 +136,14 @@ fn rebuild_needs_no_answer_but_applies_only_to_the_ordered_copy() {
 }
 
 #[test]
-fn long_error_leaves_room_for_the_commands() {
-    let down = Down { diagnosis: Diagnosis::Unloadable, damage: Damage::Lossy, ..Down::default() };
+fn long_error_is_cut_without_the_commands() {
+    let down = Down { diagnosis: StartFailure::Unloadable, damage: Damage::Lossy, ..Down::default() };
     let (error, last) = ("Bad file format ".repeat(40), Report::default());
     for goal in [Goal::Standby, following(Rebuild::IfNeeded)] {
         let facts = Facts { launch_error: Some(&error), ..facts(Server::Down(down), &last) };
         let report = decide(&goal, &facts, &evidence()).report;
-        let detail = report.detail.unwrap();
-        assert!(detail.len() <= 300 && detail.contains("Bad file format") && detail.ends_with(" cache"), "{detail}");
+        let detail = report.detail.unwrap().cleaned(&|text| text.chars().take(300).collect()).to_string();
+        assert!(detail.contains("Bad file format") && detail.ends_with(" cache"), "{detail}");
         assert_eq!(report.copy, Some(IDLE));
     }
 }

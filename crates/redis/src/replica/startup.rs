@@ -7,7 +7,7 @@ use hastmon_sys::program::now;
 
 use super::{RedisReplica, TIMEOUT};
 use crate::client::Error;
-use crate::decide::{Damage, Decision, Diagnosis, Down, Server, Step, Trial};
+use crate::decide::{Damage, Decision, Down, Server, StartFailure, Step, Trial};
 use crate::instance::TRIAL;
 use crate::keep::Keeper;
 use crate::repair::Repair;
@@ -19,7 +19,7 @@ const RELAUNCH_PAUSE: Duration = Duration::from_secs(3);
 /// The attempts since a server has last loaded its data.
 #[derive(Default)]
 pub(super) struct Startup {
-    pub(super) diagnosis: Diagnosis,
+    pub(super) diagnosis: StartFailure,
     /// Why the last launch failed.
     pub(super) error: Option<String>,
     /// The files to which the diagnosis applies.
@@ -32,7 +32,7 @@ impl Startup {
     fn note_failure(&mut self, why: String) {
         let before = self.diagnosis;
         self.diagnosis = before.after_exit(false);
-        if self.diagnosis == Diagnosis::Unloadable && before != Diagnosis::Unloadable {
+        if self.diagnosis == StartFailure::Unloadable && before != StartFailure::Unloadable {
             // The report may have no room for the whole message.
             eprintln!("the server starts only without its data files: {why}");
         }
@@ -44,11 +44,11 @@ impl RedisReplica {
     /// Drops a diagnosis whose files have been repaired or replaced. Returns whether the files are still unloadable.
     pub(super) fn check_diagnosis(&mut self, keeper: &Keeper) -> bool {
         let startup = &mut self.startup;
-        let is_of_files = matches!(startup.diagnosis, Diagnosis::StartsWithoutFiles | Diagnosis::Unloadable);
+        let is_of_files = matches!(startup.diagnosis, StartFailure::StartsWithoutFiles | StartFailure::Unloadable);
         if is_of_files && startup.repair.damage() != Damage::InWork && keeper.storage.stamps() != startup.files {
             *startup = Startup { next_launch: startup.next_launch, ..Startup::default() };
         }
-        startup.diagnosis == Diagnosis::Unloadable
+        startup.diagnosis == StartFailure::Unloadable
     }
 
     pub(super) fn step_down(&mut self, goal: &Goal, mut keeper: Result<&mut Keeper, String>) -> Result<Report, String> {
@@ -92,7 +92,7 @@ impl RedisReplica {
         let (diagnosis, damage) = (self.startup.diagnosis, self.startup.repair.damage());
         let mut down = Down { diagnosis, damage, may_launch, ..Down::default() };
         let ancestry;
-        if diagnosis == Diagnosis::Unloadable {
+        if diagnosis == StartFailure::Unloadable {
             let lineage = self.history.of_unloadable(keeper.storage.fingerprint(keeper.storage.has_log)?);
             ancestry = lineage.ancestry();
             down.recorded = Some((&ancestry, lineage.position()));
@@ -153,10 +153,10 @@ impl RedisReplica {
             Err(Error::Io(_)) => Trial::Starting,
             _ => Trial::Inconclusive,
         };
-        if trial == Trial::Started && self.startup.diagnosis == Diagnosis::Failed {
+        if trial == Trial::Started && self.startup.diagnosis == StartFailure::Failed {
             self.startup.files = keeper.storage.stamps();
             if !self.startup.files.is_empty() {
-                self.startup.diagnosis = Diagnosis::StartsWithoutFiles;
+                self.startup.diagnosis = StartFailure::StartsWithoutFiles;
             }
         }
         let Decision { step, report } = self.decide(goal, Server::Trial(trial));

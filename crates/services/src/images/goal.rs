@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use hastmon_config::Part;
+use hastmon_replica::Finding;
 use serde::{Deserialize, Serialize};
 
 /// The state of the resource, as the daemon knows it.
@@ -93,16 +94,7 @@ pub struct Report {
     /// The present files and images have not been rehearsed.
     pub awaits_rehearsal: bool,
     /// Problems that do not keep this node from a start.
-    pub notices: Vec<Notice>,
+    pub findings: Vec<Finding>,
     /// The answer to the request with this ID.
     pub answer: Option<(u64, Answer)>,
-}
-
-/// A problem that does not keep this node from a start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Notice {
-    /// The names of the images of these services refer to other versions on this standby.
-    OtherVersion(Vec<String>),
-    /// The images are not copied, for this reason.
-    NotCopied(String),
 }

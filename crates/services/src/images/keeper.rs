@@ -16,6 +16,8 @@ use std::time::{Duration, SystemTime};
 use hastmon_config::part_output::{MAX_IMAGES, MISSING_IMAGE, fault_line};
 use hastmon_part::sequence::Named;
 use hastmon_part::store::channel::Channel;
+use hastmon_replica::cause::CauseName;
+use hastmon_replica::{Finding, public};
 use hastmon_sys::files::{self, Replace};
 use hastmon_sys::program::now;
 
@@ -23,7 +25,7 @@ use self::order::Order;
 use self::standby::Rehearsal;
 use super::catalog::Catalog;
 use super::decide::{Choice, Entry, Manifest, Memory, Seen, Upgrade};
-use super::goal::{Goal, Notice, Report};
+use super::goal::{Goal, Report};
 use super::image::Image;
 use super::kept::Kept;
 use super::peers::{self, Needs, Peers, Received};
@@ -74,8 +76,10 @@ struct Keeper<'a> {
     peers: Peers,
     order: Option<Order>,
     rehearsal: Rehearsal,
-    /// The problems of the last look.
-    notices: Vec<Notice>,
+    /// Why the last look could not keep the images.
+    failures: Vec<String>,
+    /// The services whose images' names refer to other versions on this standby.
+    other_versions: Vec<String>,
     report: Report,
     send: &'a mut dyn FnMut(&Report),
     /// The files that show a change, each with its time.
@@ -158,7 +162,8 @@ impl<'a> Keeper<'a> {
             peers: Peers::default(),
             order: None,
             rehearsal: Rehearsal::default(),
-            notices: Vec::new(),
+            failures: Vec::new(),
+            other_versions: Vec::new(),
             report: Report::default(),
             send,
             signs: Vec::new(),
@@ -166,7 +171,17 @@ impl<'a> Keeper<'a> {
     }
 
     fn publish(&mut self) {
-        self.report.notices = self.notices.iter().cloned().chain(self.peers.failure().map(Notice::NotCopied)).collect();
+        let Goal { resource, node, .. } = &self.goal;
+        let warning = |summary| Finding::new(CauseName::StackCannotStart, false, summary);
+        let not_kept = |why: String| warning(public!("{node} cannot keep or copy the container images")).because(why);
+        self.report.findings = self.failures.iter().cloned().chain(self.peers.failure()).map(not_kept).collect();
+        if !self.other_versions.is_empty() {
+            self.report.findings.push(
+                warning(public!("{node} has another version of the image of {}", self.other_versions.join(", ")))
+                    .because("a failover does not start that version")
+                    .advise("To upgrade to it:", Some(format!("hastmonctl switchover {resource} {node}"))),
+            );
+        }
         (self.send)(&self.report);
     }
 
@@ -213,22 +228,21 @@ impl<'a> Keeper<'a> {
         self.report_standby(fault.clone());
         self.publish();
 
-        self.notices = Vec::from_iter(self.keep(&services).err().map(Notice::NotCopied));
+        self.failures = Vec::from_iter(self.keep(&services).err());
         self.offer(&services);
         if is_possible {
             self.rehearsal.run(&self.goal, parts, &plan);
         }
         if is_complete && !self.goal.is_paused {
             let moved = self.move_names(&mut services);
-            self.notices.extend(moved.err().map(Notice::NotCopied));
+            self.failures.extend(moved.err());
             self.remove_unneeded(&services, &recorded);
         }
         self.notice_other_versions(&services);
         self.report_standby(fault);
         let text = serde_json::to_string(&self.memory).unwrap_or_default();
         let saved = files::update_file(&self.goal.directory.join(STATE_FILE), &text, Replace::DURABLE);
-        self.notices
-            .extend(saved.err().map(|error| Notice::NotCopied(format!("{}: {error}", self.goal.directory.display()))));
+        self.failures.extend(saved.err().map(|error| format!("{}: {error}", self.goal.directory.display())));
         is_possible && self.report.fault.is_none() && !self.report.awaits_rehearsal
     }
 
@@ -360,10 +374,8 @@ impl<'a> Keeper<'a> {
     fn notice_other_versions(&mut self, services: &[Service]) {
         let is_other =
             |it: &&Service| it.seen.has_recorded && matches!(it.seen.upgrade(&self.memory, false), Upgrade::To(_));
-        let others: Vec<String> = services.iter().filter(is_other).map(|it| it.seen.service.clone()).collect();
-        if self.goal.is_standby() && !others.is_empty() {
-            self.notices.push(Notice::OtherVersion(others));
-        }
+        let others = services.iter().filter(is_other).map(|it| it.seen.service.clone());
+        self.other_versions = if self.goal.is_standby() { others.collect() } else { Vec::new() };
     }
 
     /// The versions for the cluster. The record stands in for the services of a part that has not answered.

@@ -5,6 +5,7 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use hastmon_replica::finding::Finding;
+use hastmon_replica::veto::Order;
 
 use crate::condition::fault::{Fault, FaultKind};
 use crate::condition::{Condition, Conditions};
@@ -36,7 +37,7 @@ fn condition(now: Instant, of: &Supervisor) -> Condition {
     let basic = Condition::of(&detail);
     Condition {
         // The switchover of a rolling change names its target, which would then start its own version.
-        may_run: basic.may_run && of.needs_order(now).is_none(),
+        may_run: basic.may_run && of.veto(now).is_none_or(|veto| veto.order != Order::Switchover),
         is_busy: of.role_machine().is_some_and(RoleMachine::is_starting_or_stopping),
         failure: faults.iter().find(|fault| fault.kind == FaultKind::Hook).map(|fault| fault.text.clone()),
         faults,

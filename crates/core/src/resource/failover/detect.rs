@@ -2,7 +2,7 @@
 //! primary for the silence limit and its own vote is free, or when the lease was released. The role machine requests
 //! votes only once a quorum appears to have free votes (`role/quorum/prevote.rs`).
 
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 
 use crate::config::Resource;
 use crate::event::{Event, RoleReason, StaysSecondary};
@@ -184,7 +184,7 @@ impl Supervisor {
             && in_reach <= of / 2
             && !core::mem::replace(&mut self.detector.logged_no_quorum, true)
         {
-            let advice = self.takeover_advice(cx.now);
+            let advice = self.takeover_advice(cx.now).map(|advice| advice.to_string());
             self.event(cx, Event::CannotTakeOver { in_reach, of, advice });
         }
     }

@@ -114,7 +114,10 @@ impl Supervisor {
             restriction: self.why_barred(),
             parts: self.parts_fault().or_else(|| self.routes.denial(&self.facts())),
             lossy_attempt: self.lossy_attempt(now),
-            needs_order: self.needs_order(now),
+            veto: self.veto(now).map(|veto| {
+                let why = veto.explain(&self.settings.name, self.inbound.me());
+                (veto, why)
+            }),
             network: self.carryover.network.fault.clone(),
             requirement: self.health.unmet_requirement(),
             is_requirement_strict: self.settings.may_be_on_both(),
@@ -174,7 +177,7 @@ impl Supervisor {
         if self.why_barred().is_some() {
             return Some(StaysSecondary::Restricted);
         }
-        if let Some(why) = self.eligibility(now).veto(|| self.quorum().is_some_and(Quorum::has_standby)) {
+        if let Some(why) = self.eligibility(now).objection(|| self.quorum().is_some_and(Quorum::has_standby)) {
             return Some(match why.kind {
                 NoFailover::NotReady => StaysSecondary::NotReady,
                 NoFailover::Data | NoFailover::AwaitsMoment => StaysSecondary::Data,

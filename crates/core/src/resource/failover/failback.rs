@@ -30,11 +30,11 @@ impl Failback {
 }
 
 impl Supervisor {
-    /// Whether the server on `node` would misread this one's indexes. Only an operator may order such a planned move.
-    fn sorts_differently(&self, now: Instant, node: &str) -> bool {
+    /// Whether a planned move to `node` would do harm, although that node has asked for it.
+    fn has_veto_against(&self, now: Instant, node: &str) -> bool {
         let theirs = self.shown_status(now, node).and_then(|status| status.report.as_ref());
         let (Some(own), Some(theirs)) = (self.copy_report(), theirs) else { return false };
-        !own.audit.sorting_differences(&theirs.audit).is_empty()
+        theirs.veto.is_some() || super::veto::between(own, theirs).is_some()
     }
 
     /// Yields the lease to `node` if its priority `theirs` is at least as good and nothing prevents it.
@@ -49,7 +49,7 @@ impl Supervisor {
             || self.is_paused()
             || self.undecided_files(cx.now).is_some()
             || self.copy_report().is_some_and(|own| own.unproven.is_some())
-            || self.sorts_differently(cx.now, &node)
+            || self.has_veto_against(cx.now, &node)
             || self.is_switching(cx.now)
             || self.failback.has_recently_failed(cx.now, &node);
         // The node may not know yet that it has left the in-sync set.

@@ -1,19 +1,16 @@
 //! Keeps a node from starting another version of a container image by itself. An older version may damage data that a
-//! newer one has migrated, and a newer one may migrate it for good. Only an operator decides on that. The same goes for a database server
-//! that sorts text differently.
+//! newer one has migrated, and a newer one may migrate it for good. Only an operator decides on that.
 //!
 //! A version counts from the beginning of its start, because one that fails may have migrated the data first.
 
+use alloc::format;
 use alloc::string::String;
 
-use hastmon_replica::message::Message;
-use hastmon_replica::public;
+use hastmon_replica::Veto;
 
 use crate::config::part_output::MISSING_IMAGE;
 use crate::images::{self, ImageFacts, LastStart};
 use crate::io::action::Action;
-use crate::readiness::NoFailover;
-use crate::reason::Reason;
 use crate::resource::{Context, Supervisor};
 use crate::restriction::Maintenance;
 use crate::role::RoleMachine;
@@ -109,43 +106,31 @@ impl Supervisor {
         }
     }
 
-    /// Why only an operator may start the resource here, with the commands that do so.
-    pub(crate) fn needs_order(&self, now: Instant) -> Option<Reason<NoFailover>> {
+    /// Whether an operator has named this node, or the resource has run here since the last move.
+    pub(super) fn is_ordered(&self, now: Instant) -> bool {
         let last = &self.carryover.last_images;
-        if now < last.waived_until || last.has_begun || self.carryover.was_found_running(now) {
-            return None;
-        }
-        if self.copy_report().is_some_and(|own| own.sorts_differently) {
-            let head = public!("its indexes would miss rows until you run reindexdb --all. To start it anyway: ");
-            return Some(Reason::new(NoFailover::OtherSorting, head + self.orders()));
-        }
-        Some(Reason::new(NoFailover::OtherImage, self.other_image()?))
+        now < last.waived_until || last.has_begun || self.carryover.was_found_running(now)
     }
 
-    fn orders(&self) -> Message {
-        let (name, me) = (&self.settings.name, self.inbound.me());
-        public!("hastmonctl switchover {name} {me}, or on {me} if there is no primary: hastmonctl role primary {name}")
-    }
-
-    fn other_image(&self) -> Option<Message> {
+    /// The veto against starting other images than those of the last start.
+    pub(super) fn other_image(&self) -> Option<Veto> {
         let last = &self.carryover.last_images;
         if !last.start.is_known() || last.was_stopped {
             return None;
         }
         if !last.are_own_known && self.program().may_have_containers() {
-            let head = public!("its versions are not known yet");
-            return Some(self.parts_fault().into_iter().fold(head, |head, why| head + ": " + why));
+            let fault = self.parts_fault().map(|why| format!(": {}", why.public_form())).unwrap_or_default();
+            return Some(Veto::other_image(format!("its versions are not known yet{fault}")));
         }
         let LastStart { node, images, .. } = &last.start;
         let mut services =
             self.inbound.images.iter().filter(|own| !images.contains(own)).filter_map(|it| service_of(it));
         let service = services.find(|service| images.iter().any(|image| service_of(image) == Some(*service)))?;
-        let is_missing = self.inbound.images.contains(&alloc::format!("{service}={MISSING_IMAGE}"));
+        let is_missing = self.inbound.images.contains(&format!("{service}={MISSING_IMAGE}"));
         let whose = if is_missing { "another version of" } else { "its version of" };
-        let head = public!(
-            "{whose} {service} could damage the data. It needs the one that {node} has last started. To start it anyway: "
-        );
-        Some(head + self.orders())
+        Some(Veto::other_image(format!(
+            "{whose} {service} could damage the data. It needs the one that {node} has last started"
+        )))
     }
 }
 

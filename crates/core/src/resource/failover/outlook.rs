@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use hastmon_replica::message::Message;
 use hastmon_replica::public;
+use hastmon_replica::veto::{Stops, Veto};
 
 use crate::config::Resource;
 use crate::eligibility::Eligibility;
@@ -123,7 +124,13 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let warnings = reports().map(|report| part_message(supervisor.program(), report));
     let outlook = failover_outlook(now, supervisor);
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
+    let is_vetoed = |veto: &Veto| match outlook.as_ref().and_then(FailoverOutlook::obstacle).map(|why| why.kind) {
+        Some(NoFailover::Vetoed) => true,
+        Some(NoFailover::Data) => veto.bars(true),
+        _ => veto.stops == Stops::PlannedMoves,
+    };
     Readiness {
+        veto: supervisor.veto(now).filter(is_vetoed),
         vote: supervisor.why_no_vote(now),
         needs_primary: outlook.as_ref().is_some_and(FailoverOutlook::has_failed_before)
             || (matches!(outlook, Some(FailoverOutlook::LacksVotes(_))) && takes_over_after_release(now, supervisor)),
@@ -347,7 +354,7 @@ fn why_no_quorum(now: Instant, supervisor: &Supervisor, lease: &Quorum, primary:
         return None;
     }
     if let Some(advice) = supervisor.takeover_advice(now) {
-        return Some(advice);
+        return Some(advice.to_string());
     }
     // With two nodes, the vote of a fenced peer is assumed.
     if lost.is_empty() && is_fenced_pair(settings) {

@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use hastmon_replica::cause::CauseName;
 use hastmon_replica::finding::{Finding, Relation};
-use hastmon_replica::public;
+use hastmon_replica::{Diagnosis, Remedy, public};
 
 use crate::config::{PairMode, Resource};
 use crate::event::{GiveUpReason, RoleReason};
@@ -281,16 +281,15 @@ impl Supervisor {
     }
 
     /// The command that takes over from a silent peer, and the writes that it may lose.
-    pub(crate) fn takeover_advice(&self, now: Instant) -> Option<String> {
+    pub(crate) fn takeover_advice(&self, now: Instant) -> Option<Diagnosis> {
         let peer = self.silent_peer(now)?;
         if self.inbound.has_casting_vote() || self.holds_lease(now) || self.is_paused() {
             return None;
         }
         let (me, name) = (self.inbound.me(), &self.settings.name);
         if self.replica_status(now).is_some_and(|own| own.lacks_data()) {
-            return Some(format!(
-                "{peer} is silent and may be serving, and {me} has no usable data. Bring {peer} back"
-            ));
+            let text = format!("{peer} is silent and may be serving, and {me} has no usable data");
+            return Some(Diagnosis::new(text, [Remedy::advice(public!("Bring {peer} back"))]));
         }
         // A peer that has outlasted this node may have a durable casting vote (A8), and this node an outdated record (T8).
         let is_unheard = self.inbound.never_heard().is_some();
@@ -311,9 +310,10 @@ impl Supervisor {
         } else {
             format!("Make sure that {peer} is off")
         };
-        Some(format!(
-            "{peer} is silent and may be serving.{loss}{files} {ensure}, then run on {me}: hastmonctl takeover {name}"
-        ))
+        let text = format!("{peer} is silent and may be serving.{loss}{files}");
+        let takeover =
+            Remedy::Advice(public!("{ensure}, then run on {me}:"), Some(format!("hastmonctl takeover {name}")));
+        Some(Diagnosis::new(text.trim_end_matches('.'), [takeover]))
     }
 
     /// The command with which a primary that has lost its peer also outlasts its own reboot.

@@ -166,7 +166,7 @@ impl Supervisor {
             // After a failed stop, the standbys are ineligible only because they wait for this node.
             is_held || self.keeps_lease() || self.quorum().is_some_and(Quorum::has_alternative)
         };
-        match eligibility.veto(has_alternative) {
+        match eligibility.objection(has_alternative) {
             Some(why) => Some(public!("this node cannot take over: ") + why.message()),
             None => is_early.then(|| match &self.since {
                 Some((_, RoleReason::GaveUp(why @ GiveUpReason::Declined { .. }))) => {

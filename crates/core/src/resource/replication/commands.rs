@@ -1,7 +1,7 @@
 //! The requests of operators and scripts about replicated data: `in-sync` and `replica`.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -207,8 +207,13 @@ impl Replicas {
     /// The helper reports its approval for as long as it has the order.
     fn check_init(&self, facts: &Facts<'_>, waited: Duration) -> Option<Outcome> {
         let report = self.report()?;
-        let why =
-            || Err(report.detail.clone().unwrap_or_else(|| "this node has no device that is not initialized".into()));
+        let why = || {
+            Err(report
+                .detail
+                .clone()
+                .unwrap_or_else(|| "this node has no device that is not initialized".into())
+                .to_string())
+        };
         match (report.approved, report.state) {
             (Some((Act::Initialize, _)), CopyState::Preparing) => None,
             (Some((Act::Initialize, _)), CopyState::Failed) => Some(why()),
@@ -297,7 +302,7 @@ impl Replicas {
                 self.confirmed = Some((act, facts.now + CONFIRMATION_TIME));
                 Ok(format!("confirmed: {act}"))
             }
-            Some(other) => Err(other.explain(&facts.settings.name, facts.me)),
+            Some(other) => Err(other.explain(&facts.settings.name, facts.me).to_string()),
             None => Err("nothing on this node waits for a confirmation".into()),
         }
     }

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt;
 
-use hastmon_replica::human_bytes;
+use hastmon_replica::{Diagnosis, human_bytes};
 
 use super::member::{Obstacle, is_admitted};
 use super::promotion::FINAL_POSITION_WAIT;
@@ -82,11 +82,13 @@ impl Replicas {
     }
 
     /// The detail of this node's copy for `status`, where that of a writable copy is a warning.
-    pub(super) fn detail_with_loss(&self, own: &Report) -> Option<String> {
+    pub(super) fn detail_with_loss(&self, own: &Report) -> Option<Diagnosis> {
         let loss = self.lead.as_ref().filter(|lead| lead.was_writable).and_then(|lead| lead.loss.as_ref());
         match (loss, &own.detail) {
-            (Some(loss), Some(detail)) => Some(format!("{detail}; {loss}")),
-            (Some(loss), None) => Some(loss.to_string()),
+            (Some(loss), Some(detail)) => {
+                Some(Diagnosis::new(format!("{}; {loss}", detail.text), detail.remedies.clone()))
+            }
+            (Some(loss), None) => Some(loss.to_string().into()),
             (None, detail) => detail.clone(),
         }
     }

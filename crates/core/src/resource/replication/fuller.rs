@@ -107,7 +107,7 @@ impl Replicas {
         let is_ready = |copy: &Report| copy.state.is_promotable() && !copy.is_partial();
         let is_fit = matches!(facts.role, Role::Primary | Role::Secondary)
             && !(facts.is_restricted || facts.may_fail_to_start || facts.settings.is_replica_only(facts.me))
-            && (self.rebuild.is_none() && self.chosen_node(facts).is_none() && report.doubt.is_none())
+            && (self.rebuild.is_none() && self.chosen_node(facts).is_none() && report.strict_veto().is_none())
             && (report.ancestry.origin == Origin::Cluster && self.files_report().is_none_or(is_ready))
             && (!is_final || (is_ready(report) && facts.peer_vote == PeerVote::Asked));
         let own = self.own_copies(facts);

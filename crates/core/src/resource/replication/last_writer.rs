@@ -109,8 +109,7 @@ impl Replicas {
     pub(in crate::resource) fn undecided_files<'a>(&'a self, facts: &'a Facts<'_>) -> Option<(&'a str, String)> {
         let NodeFiles { node, report, .. } =
             self.last_writer(facts).filter(|it| it.needs_operator && !it.is_given_up)?;
-        // The first sentence names the directory. The advice after it may have been cut off, or be that of another release.
-        let fault = report.detail.as_deref().and_then(|detail| detail.split(". ").next());
+        let fault = report.detail.as_ref().map(|detail| detail.text.as_str());
         let (fault, name) = (fault.unwrap_or("a directory is no longer copied"), &facts.settings.name);
         let why = format!(
             "the newest files are on {node}, and wait for a decision: {fault}. To go on with what is there now, run on \

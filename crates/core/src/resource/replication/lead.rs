@@ -15,7 +15,7 @@ use crate::eligibility::Members;
 use crate::event::{Event, GiveUpReason};
 use crate::hooks::Hook;
 use crate::lease::in_sync::holder::InSyncHolder;
-use crate::lease::in_sync::{Breaks, InSyncSet, Veto};
+use crate::lease::in_sync::{Breaks, CopyRefusal, InSyncSet};
 use crate::lease::rules::{Rule, is_disabled};
 use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, ReplicaStatus, Report};
 use crate::resource::Context;
@@ -59,7 +59,7 @@ pub(super) struct Lead {
 impl Lead {
     /// Whether the report shows the copy that was checked, in working order.
     pub(super) fn is_intact(&self, report: &Report) -> bool {
-        let may_begin = report.state.is_promotable() && (self.is_forced || report.doubt.is_none());
+        let may_begin = report.state.is_promotable() && (self.is_forced || report.strict_veto().is_none());
         let works = if self.was_writable { report.state == CopyState::Writable } else { may_begin };
         works && report.copy == Some(self.holder.me().copy)
     }
@@ -291,7 +291,7 @@ impl Replicas {
             return false;
         };
         let is_overruled = facts.runs_by_force && self.lead.as_ref().is_some_and(|lead| lead.holder.is_new());
-        set.is_synchronous && !is_overruled && set.admits(facts.me, copy, end.offset) == Err(Veto::BehindFloor)
+        set.is_synchronous && !is_overruled && set.admits(facts.me, copy, end.offset) == Err(CopyRefusal::BehindFloor)
     }
 
     /// Proposes this holder's first version (R3). It keeps the members that can follow at once, so that writes need not

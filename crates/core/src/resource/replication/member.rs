@@ -5,7 +5,7 @@
 //! one. `docs/internals/in-sync.md` states the rules R1 to R15.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use hastmon_replica::{Origin, Relation};
@@ -13,7 +13,7 @@ use hastmon_replica::{Origin, Relation};
 use super::comparison::check_contains;
 use crate::config::Resource;
 use crate::lease::in_sync::voter::is_first_start;
-use crate::lease::in_sync::{InSyncSet, Veto};
+use crate::lease::in_sync::{CopyRefusal, InSyncSet};
 use crate::lease::pair_peer::{PairPeer, PeerVote};
 use crate::lease::two_node::is_pair;
 use crate::replication::{CopyState, ReplicaStatus, Report};
@@ -70,10 +70,12 @@ pub enum Obstacle {
     Unfit(String),
 }
 
-fn describe_veto(veto: Veto, set: &InSyncSet) -> String {
-    match veto {
-        Veto::OtherCopy => "its data was replaced, or may have lost writes, since it was last in sync".into(),
-        Veto::BehindFloor if set.is_synchronous => "its data has gone back in time, like a restored backup".into(),
+fn describe_refusal(refusal: CopyRefusal, set: &InSyncSet) -> String {
+    match refusal {
+        CopyRefusal::OtherCopy => "its data was replaced, or may have lost writes, since it was last in sync".into(),
+        CopyRefusal::BehindFloor if set.is_synchronous => {
+            "its data has gone back in time, like a restored backup".into()
+        }
         _ if set.is_synchronous => "its copy of the data is not in sync".into(),
         _ => "its copy of the data is not known to be within max_lag".into(),
     }
@@ -104,11 +106,11 @@ pub fn check_member(facts: &MemberFacts<'_>) -> Result<(), Obstacle> {
     }
     if facts.is_serving(own) {
         let Some(set) = facts.valid_set() else { return Ok(()) };
-        return set.admits(facts.me, copy, position.offset).or_else(|veto| facts.check_outsider(set, own, veto));
+        return set.admits(facts.me, copy, position.offset).or_else(|refusal| facts.check_outsider(set, own, refusal));
     }
     facts.check_operators_choice()?;
-    if let Some(why) = &own.doubt {
-        return Err(Obstacle::Unfit(why.clone()));
+    if let Some(veto) = own.strict_veto() {
+        return Err(Obstacle::Unfit(veto.explain(&facts.settings.name, facts.me).to_string()));
     }
     facts.check_returning_host()?;
     facts.check_replica_only()?;
@@ -120,8 +122,8 @@ pub fn check_member(facts: &MemberFacts<'_>) -> Result<(), Obstacle> {
     let Some(set) = facts.set else { return facts.check_first_start().map_err(Obstacle::Unfit) };
     facts.check_outside_writes(set, own)?;
     // R1 and R6: the copy must be a member, and must have reached the floor.
-    if let Err(veto) = set.admits(facts.me, copy, position.offset) {
-        return facts.check_outsider(set, own, veto);
+    if let Err(refusal) = set.admits(facts.me, copy, position.offset) {
+        return facts.check_outsider(set, own, refusal);
     }
     if set.is_synchronous {
         facts.check_verified(own)?;
@@ -229,19 +231,19 @@ impl MemberFacts<'_> {
     }
 
     /// Checks a copy that the set does not admit. Only asynchronous replication has exceptions.
-    fn check_outsider(&self, set: &InSyncSet, own: &Report, veto: Veto) -> Result<(), Obstacle> {
-        if veto == Veto::OtherCopy && self.has_survived_restart(set, own) {
+    fn check_outsider(&self, set: &InSyncSet, own: &Report, refusal: CopyRefusal) -> Result<(), Obstacle> {
+        if refusal == CopyRefusal::OtherCopy && self.has_survived_restart(set, own) {
             return Ok(());
         }
         if self.has_no_asynchronous_member(set) {
-            let describe = |why| Obstacle::Unfit(format!("{}, and {why}", describe_veto(veto, set)));
+            let describe = |why| Obstacle::Unfit(format!("{}, and {why}", describe_refusal(refusal, set)));
             return self.check_all_copies(true).and_then(|()| self.check_lag(set, own)).map_err(describe);
         }
         // A DRBD copy takes the primary's counter a moment after it has caught up.
-        if veto == Veto::BehindFloor && set.is_synchronous && own.state == CopyState::Streaming {
+        if refusal == CopyRefusal::BehindFloor && set.is_synchronous && own.state == CopyState::Streaming {
             return Err(Obstacle::Unfit("its copy of the data is still catching up".into()));
         }
-        Err(Obstacle::Unfit(describe_veto(veto, set)))
+        Err(Obstacle::Unfit(describe_refusal(refusal, set)))
     }
 
     /// Even the best copy must be within `max_lag`, because a member's disk may only be unmounted. A restart is no failover,
@@ -388,7 +390,7 @@ impl MemberFacts<'_> {
     /// Why this copy, which is not in the set, does not start. If it is newer than all members, they do not start either,
     /// and an operator must decide.
     fn describe_outsider(&self, set: &InSyncSet) -> String {
-        let (why, name) = (describe_veto(Veto::NotMember, set), &self.settings.name);
+        let (why, name) = (describe_refusal(CopyRefusal::NotMember, set), &self.settings.name);
         let members = self.recent_reports().filter(|(node, report)| is_admitted(set, node, report));
         let newest_member = members.filter_map(|(_, report)| report.position).max();
         let is_newer = newest_member.is_some() && self.report.and_then(|own| own.position) > newest_member;

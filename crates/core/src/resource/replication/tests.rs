@@ -11,7 +11,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use hastmon_replica::finding::{Finding, Source};
-use hastmon_replica::{Ancestry, Branch, LeaderReport, Origin, Rebuild};
+use hastmon_replica::{Ancestry, Branch, LeaderReport, Origin, Rebuild, Veto};
 
 use crate::event::Event;
 use crate::hooks::Hook;
@@ -219,7 +219,7 @@ fn standby_that_would_fail_clients_takes_over_only_if_no_other_can() {
 #[test]
 fn standby_that_sorts_differently_takes_over_only_by_an_order() {
     let mut cluster = Cluster::running("witness", DATABASE);
-    cluster.stores[B].more.sorts_differently = true;
+    cluster.stores[B].more.veto = Some(Veto::other_sorting());
     cluster.run(5000);
     cluster.power_off(A);
     assert!(!cluster.run(30_000));
@@ -227,6 +227,68 @@ fn standby_that_sorts_differently_takes_over_only_by_an_order() {
     cluster.net.set_role(B, Role::Primary);
     assert!(cluster.run(15_000));
     assert_eq!(cluster.primary(), Some(B));
+}
+
+fn switch_over(cluster: &mut Cluster, to: Option<&str>) -> Option<usize> {
+    cluster.net.control(A, &Request::Switchover { resource: RESOURCE.into(), to: to.map(Into::into) });
+    cluster.run(30_000);
+    cluster.primary()
+}
+
+#[test]
+fn veto_is_reported_once_and_yields_only_to_its_order() {
+    let planned = Veto { stops: hastmon_replica::veto::Stops::PlannedMoves, ..Veto::other_sorting() };
+    for (veto, after_order, after_failure) in
+        [(Veto::other_sorting(), B, None), (Veto::wrong_results("why", ""), A, None), (planned, B, Some(B))]
+    {
+        let vetoed = || {
+            let mut cluster = Cluster::running("witness", DATABASE);
+            cluster.stores[B].more.veto = Some(veto.clone());
+            cluster.run(10_000);
+            cluster
+        };
+        let mut cluster = vetoed();
+        for at in [A, B, C] {
+            let detail = cluster.net.detail(at, RESOURCE);
+            assert_eq!(detail.findings, [veto.finding(RESOURCE, "b", false)]);
+            assert!(detail.standbys[0].describe().starts_with("b is not ready: "), "{veto:?}");
+        }
+        assert_eq!(switch_over(&mut cluster, None), Some(A), "{veto:?}");
+        assert_eq!(switch_over(&mut cluster, Some("b")), Some(after_order), "{veto:?}");
+
+        let mut cluster = vetoed();
+        cluster.power_off(A);
+        cluster.run(30_000);
+        assert_eq!(cluster.primary(), after_failure, "{veto:?}");
+        let is_reported = cluster.net.detail(B, RESOURCE).findings.contains(&veto.finding(RESOURCE, "b", true));
+        assert_eq!(is_reported, after_failure.is_none(), "{veto:?}");
+    }
+}
+
+#[test]
+fn standby_is_called_not_ready_exactly_if_a_switchover_is_refused() {
+    type Fault = fn(&mut [Store; 3]);
+    let cases: [Fault; 8] = [
+        |all| all[A].audit.settings = [("timezone".into(), 1)].into(),
+        |all| all[A].audit.unreached = [("b".into(), "b:1".into())].into(),
+        |all| all[B].audit.space = Some("no space".into()),
+        |all| all[B].audit.error = Some("no session".into()),
+        |all| all[B].audit.findings = lacks_locale(),
+        |all| all[B].more.disk = Some(DiskFault::Full),
+        |all| (all[B].audit.replay, all[B].more.backlog) = (Some("behind".into()), Some(1 << 30)),
+        |all| all[B].is_cut_off = true,
+    ];
+    for inject in cases {
+        let mut cluster = Cluster::running("witness", DATABASE);
+        inject(&mut cluster.stores);
+        cluster.run(10_000);
+        let verdict = cluster.net.detail(A, RESOURCE).standbys[0].describe();
+        let expected = match switch_over(&mut cluster, None) {
+            Some(B) => "b can take over, with a warning: ",
+            _ => "b is not ready: ",
+        };
+        assert!(verdict.starts_with(expected), "{verdict}");
+    }
 }
 
 #[test]

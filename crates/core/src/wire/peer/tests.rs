@@ -330,3 +330,19 @@ fn common_protocol_is_the_newest_that_both_support() {
     assert_eq!(hello(2, 9).common_protocol(), None);
     assert_eq!(hello(0, 0).common_protocol(), None);
 }
+
+#[test]
+fn veto_crosses_in_the_sentence_of_the_last_release() {
+    use hastmon_replica::Veto;
+    for (veto, sentence) in [
+        (Veto::other_image("why"), "it has another image: why"),
+        (Veto::other_sorting(), "it sorts text differently: its indexes would miss rows until you run reindexdb --all"),
+    ] {
+        let takeover = Some(crate::reason::Reason::new(NoFailover::Vetoed, "for people"));
+        let sent = Readiness { takeover, veto: Some(veto.clone()), ..Readiness::default() };
+        let list = with_readiness(List::new(), &sent);
+        assert_eq!((list.str("no_takeover"), decode_readiness(&list)), (Some(sentence), sent));
+        let of_last_release = decode_readiness(&List::new().with_str("no_takeover", sentence));
+        assert!(of_last_release.has(NoFailover::Vetoed) && of_last_release.veto == Some(veto), "{of_last_release:?}");
+    }
+}

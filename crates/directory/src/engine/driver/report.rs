@@ -1,8 +1,8 @@
 //! Describes a copy for the daemon and the operator.
 
 use hastmon_replica::{
-    Act, Ancestry, Branch, CopyId, CopyState, DiskFault, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
-    WarningKind, human_bytes,
+    Act, Ancestry, Branch, CopyId, CopyState, Diagnosis, DiskFault, FilesReport, Finding, Goal, Origin, Position,
+    Refusal, Remedy, Report, Topic, human_bytes, public,
 };
 use hastmon_sys::program::now;
 
@@ -37,15 +37,18 @@ pub(in crate::engine) fn summarize(record: &Record, is_serving: bool) -> Report 
     }
 }
 
-fn progress(store: &Store, hello: &Hello, done: u64, primary: &str) -> String {
-    let total = hello.files;
-    if let Some(text) =
-        store.roots.0.iter().find_map(|it| single::mismatch(&it.tree, &store.record, &hello.record, primary))
-    {
-        text
-    } else if !store.record.identities.keys().eq(hello.record.identities.keys()) {
-        format!("this node and {primary} have different directory lines. Run: hastmonctl apply")
-    } else if done >= total {
+/// Why the first copy from `primary` cannot begin.
+fn mismatch(store: &Store, hello: &Hello, primary: &str) -> Option<Diagnosis> {
+    let of_root = store.roots.0.iter().find_map(|it| single::mismatch(&it.tree, &store.record, &hello.record, primary));
+    if of_root.is_some() || store.record.identities.keys().eq(hello.record.identities.keys()) {
+        return of_root.map(Diagnosis::from);
+    }
+    let apply = Remedy::Advice("Run where the file is right:".into(), Some("hastmonctl apply".into()));
+    Some(Diagnosis::new(format!("this node and {primary} have different directory lines"), [apply]))
+}
+
+fn progress(done: u64, total: u64, primary: &str) -> String {
+    if done >= total {
         format!("comparing the files with those on {primary}")
     } else {
         format!("copying from {primary}: {done} of {total} files ({}%)", done.saturating_mul(100) / total)
@@ -141,12 +144,18 @@ impl Driver {
             report.state = CopyState::Down;
         } else if let Some(fault) = fault {
             report.refused = Some(Refusal::OnlyCopy(Act::DropDamaged));
-            let then =
-                if order.is_serving { format!(", then hastmonctl switchover {resource}") } else { String::new() };
-            report.detail = Some(format!(
-                "{fault}, so it is not copied. Put it back, or run on {node}: hastmonctl replica confirm {resource} (go on \
-                 with what is there now), or hastmonctl replica rebuild {resource}{then} (use a standby's files)"
-            ));
+            let mut remedies = vec![
+                Remedy::advice("Put it back"),
+                Remedy::confirm("Or to go on with what is there now", resource, node),
+                Remedy::rebuild("Or to use a standby's files", resource, node),
+            ];
+            if order.is_serving {
+                remedies.push(Remedy::Advice(
+                    "After that rebuild:".into(),
+                    Some(format!("hastmonctl switchover {resource}")),
+                ));
+            }
+            report.detail = Some(Diagnosis::new(format!("{fault}, so it is not copied"), remedies));
             if !order.is_serving {
                 report.state = CopyState::Failed;
             }
@@ -163,14 +172,17 @@ impl Driver {
     }
 
     /// The state of a node on which the service does not run, with the text that explains it.
-    fn standby_state(&self, store: &Store, order: &Order) -> (CopyState, Option<String>) {
+    fn standby_state(&self, store: &Store, order: &Order) -> (CopyState, Option<Diagnosis>) {
         let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
         if !self.has_passed {
-            return (CopyState::Preparing, Some("reading the directories".to_owned()));
+            return (CopyState::Preparing, Some("reading the directories".into()));
         }
         let differences = self.comparer.last.as_ref().and_then(|comparison| comparison.describe(node));
         let Some(pull) = &self.pull else {
-            return (CopyState::Standby, differences.filter(|_| !order.evidence.files.rivals.is_empty()));
+            return (
+                CopyState::Standby,
+                differences.filter(|_| !order.evidence.files.rivals.is_empty()).map(Diagnosis::from),
+            );
         };
         let primary = &pull.peer.node;
         match (pull.refused, &pull.follower) {
@@ -179,45 +191,50 @@ impl Driver {
             }
             (Some(Refusal::Unrelated), _) => {
                 let differences = differences.map(|text| format!("; {text}")).unwrap_or_default();
-                let text = format!(
-                    "it has other files than the primary{differences}. To set them aside, run on {node}: hastmonctl \
-                     replica rebuild {resource}"
-                );
-                (CopyState::Diverged, Some(text))
+                let text = format!("it has other files than the primary{differences}");
+                (
+                    CopyState::Diverged,
+                    Some(Diagnosis::new(text, [Remedy::rebuild("To set them aside", resource, node)])),
+                )
             }
             (Some(refusal), _) => (CopyState::Diverged, Some(refusal.explain(resource, node))),
             (None, Some(_)) if store.record.partial.is_empty() && identity::emptied(store).is_none() => {
                 match self.long_transfer() {
-                    Some((text, false)) => (CopyState::Streaming, Some(text)),
+                    Some((text, false)) => (CopyState::Streaming, Some(text.into())),
                     // An overdue transfer has a warning.
-                    _ => (CopyState::Streaming, last_resort(store).or_else(|| store.method.clone())),
+                    _ => {
+                        (CopyState::Streaming, last_resort(store).or_else(|| store.method.clone()).map(Diagnosis::from))
+                    }
                 }
             }
-            (None, Some(_)) if self.awaits_moment() => {
-                (CopyState::Streaming, Some(format!("waiting for a moment at which the files on {primary} hold still")))
-            }
+            (None, Some(_)) if self.awaits_moment() => (
+                CopyState::Streaming,
+                Some(format!("waiting for a moment at which the files on {primary} hold still").into()),
+            ),
             (None, Some(follower)) => {
                 let transfer = self.long_transfer().map(|(text, _)| format!("; {text}")).unwrap_or_default();
                 let done = lock(&self.shared.progress).files(store.index.files());
-                (CopyState::Preparing, Some(progress(store, follower.hello(), done, primary) + &transfer))
+                let copying = || (progress(done, follower.hello().files, primary) + &transfer).into();
+                (CopyState::Preparing, Some(mismatch(store, follower.hello(), primary).unwrap_or_else(copying)))
             }
-            (None, None) => {
-                (CopyState::Standby, pull.failure.as_ref().map(|why| format!("cannot copy from {primary}: {why}")))
-            }
+            (None, None) => (
+                CopyState::Standby,
+                pull.failure.as_ref().map(|why| format!("cannot copy from {primary}: {why}").into()),
+            ),
         }
     }
 
-    fn added_tree_differs(&self, store: &Store, pull: &Pull, differences: &str) -> String {
+    fn added_tree_differs(&self, store: &Store, pull: &Pull, differences: &str) -> Diagnosis {
         let (resource, node, primary) = (&self.shared.setup.resource, &self.shared.setup.node, &pull.peer.node);
         let paths = pull.added.iter().map(|tree| store.roots.show(tree)).collect::<Vec<_>>().join(" and ");
-        format!(
-            "{paths} was added, and has other files than on the primary, so nothing is copied. Copy them to {primary} \
-             with their times, or set them aside by running on {node}: hastmonctl replica rebuild {resource}; {differences}"
+        let copy = Remedy::advice(public!("Copy them to {primary} with their times"));
+        Diagnosis::new(
+            format!("{paths} was added, and has other files than on the primary, so nothing is copied; {differences}"),
+            [copy, Remedy::rebuild("Or to set them aside", resource, node)],
         )
     }
 
-    /// A heartbeat carries only the start of a long text, so the command comes before the path.
-    fn set_aside_advice(&self, store: &Store) -> Option<String> {
+    fn set_aside_warning(&self, store: &Store) -> Option<Finding> {
         let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
         let place = match self.inventory.incidents.as_slice() {
             [] => return None,
@@ -226,82 +243,85 @@ impl Driver {
         };
         let Amount { files, bytes, .. } = self.inventory.set_aside;
         let (noun, size) = (if files == 1 { "file" } else { "files" }, human_bytes(bytes));
-        let next = match store.record.is_recovered {
-            true => "They could not be brought back. Copy what you need, then delete them:".to_owned(),
-            false if store.has_only_conflicts => format!(
-                "The primary has other versions. To see if you can go back, run on {node}: hastmonctl replica recover \
-                 {resource}. Or delete them:"
-            ),
-            false => format!(
-                "To bring them back, which may damage a store, run on {node}: hastmonctl replica recover {resource}. Or \
-                 delete them:"
-            ),
+        let recover = |purpose| Some(Remedy::on(purpose, node, format!("hastmonctl replica recover {resource}")));
+        let (recover, discard) = match store.record.is_recovered {
+            true => (None, "They could not be brought back. Copy what you need, then delete them:"),
+            false if store.has_only_conflicts => {
+                (recover("The primary has other versions. To see if you can go back"), "Or delete them:")
+            }
+            false => (recover("To bring them back, which may damage a store"), "Or delete them:"),
         };
-        Some(format!(
-            "files were set aside ({files} {noun}, {size}), and may be the only copies. {next} hastmonctl replica \
-             discard {resource}. They are in {place}"
-        ))
+        let text =
+            format!("files were set aside ({files} {noun}, {size}), and may be the only copies. They are in {place}");
+        let warning = Finding::of_copy(Topic::SetAside, "files that the primary lacks were set aside").because(text);
+        Some(warning.with(recover).advise(discard, Some(format!("hastmonctl replica discard {resource}"))))
     }
 
     /// Adds the problems that need an operator, but do not stop the copy.
     fn add_warnings(&self, store: &Store, order: &Order, report: &mut Report) {
-        let (node, own_troubles) = (&self.shared.setup.node, self.troubles(store));
+        let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
+        let own_troubles = self.troubles(store);
         let troubles =
             own_troubles.iter().map(|(key, trouble)| (key, trouble.explain(&store.roots.show(key)))).take(MAX_NAMED);
-        let mut warn = |subject: String, text: String| {
-            if report.warnings.iter().all(|warning| warning.text != text) {
-                report.add_warning(Warning { kind: WarningKind::Files, subject, text });
+        let mut warn = |warning: Finding| {
+            if report.warnings.iter().all(|known| known.detail != warning.detail) {
+                report.warn([warning]);
             }
         };
+        let of_files =
+            |summary, subject: &str, text: String| Finding::of_copy(Topic::Files, summary).about(subject).because(text);
         for (key, text) in store.problems.iter().map(|(key, text)| (key, text.clone())).take(MAX_NAMED).chain(troubles)
         {
-            warn(store.roots.show(key), text);
+            warn(of_files("some files are not copied properly", &store.roots.show(key), text));
         }
         for (key, text) in store.stranded.iter().take(MAX_NAMED) {
-            warn(store.roots.show(key), text.clone());
+            warn(of_files("a link leads to files that stay", &store.roots.show(key), text.clone()));
         }
         for root in store.roots.0.iter().filter(|_| order.is_serving && self.has_passed) {
             let lacks_file = root.is_single() && store.index.count(&root.key).present == 0;
             if lacks_file || store.record.identities.get(&root.key).is_some_and(|known| known.directory.is_none()) {
                 let path = store.roots.show(&root.key);
-                let text = format!(
-                    "{path} does not exist on {node}, so its line copies nothing. Correct the line, or create it"
+                let text = format!("{path} does not exist on {node}, so its line copies nothing");
+                warn(
+                    of_files("a directory line names nothing", &path, text)
+                        .advise("Correct the line, or create it", None),
                 );
-                warn(path, text);
             }
         }
         if let Some(text) = self.transfer_warning(store) {
-            warn(FilesReport::TRANSFER.to_owned(), text);
+            warn(of_files("the files fall behind", FilesReport::TRANSFER, text));
         }
         let open_files = self.shared.scanner().open_files.warnings(store);
-        open_files.into_iter().for_each(|(subject, text)| warn(subject, text));
+        for (subject, text) in open_files {
+            warn(of_files("an open file is not copied properly", &subject, text));
+        }
         if self.shared.scanner().is_blind() {
-            let text = "changes are noticed late, and a failover can mix files from different times: raise the sysctls \
-                        fs.inotify.max_user_watches and max_user_instances";
-            warn("inotify".to_owned(), text.to_owned());
+            let text = "changes are noticed late, and a failover can mix files from different times".to_owned();
+            let advice = "Raise the sysctls fs.inotify.max_user_watches and max_user_instances";
+            warn(of_files("changes of files are noticed late", "inotify", text).advise(advice, None));
         }
         if let Some(owner) = &store.record.unknown_owner {
-            let text = format!(
-                "the {owner} does not exist on {node}, so its files there have the wrong owner. Create it on {node}, or \
-                 add owners=numbers"
-            );
-            warn("owners".to_owned(), text);
+            let text = format!("the {owner} does not exist on {node}, so its files there have the wrong owner");
+            let advice = public!("Create it on {node}, or add owners=numbers");
+            warn(of_files("some files have the wrong owner", "owners", text).advise(advice, None));
         }
         if let Some((why, _)) = &store.unsaved {
-            warn("index".to_owned(), format!("cannot write to {}: {why}", self.shared.setup.state_dir.display()));
+            let text = format!("cannot write to {}: {why}", self.shared.setup.state_dir.display());
+            warn(of_files("hastmon cannot save its index of the files", "index", text));
         }
         for (subject, text) in self.shared.scanner().open_files.server_warnings.iter().take(MAX_NAMED).cloned() {
-            report.add_warning(Warning { kind: WarningKind::Setting, subject, text });
+            let warning = Finding::of_copy(Topic::Setting, "a database in the directories has an unsafe setting");
+            report.warn([warning.about(subject).because(text)]);
         }
-        report.warn(WarningKind::SetAside, self.set_aside_advice(store));
+        report.warn(self.set_aside_warning(store));
         if let Some(path) = self.inventory.databases.last() {
             let text = format!(
-                "a database was set aside, and may have commits that the primary lacks. To see how to query it, and to \
-                 delete it, run: hastmonctl replica discard {}. It is in {}",
-                self.shared.setup.resource,
+                "a database was set aside, and may have commits that the primary lacks. It is in {}",
                 path.display()
             );
-            report.add_warning(Warning { kind: WarningKind::SetAside, subject: "database".to_owned(), text });
+            let discard = format!("hastmonctl replica discard {resource}");
+            let warning = Finding::of_copy(Topic::SetAside, "a database was set aside").about("database").because(text);
+            report.warn([warning.advise("To see how to query it, and to delete it, run:", Some(discard))]);
         }
     }
 }

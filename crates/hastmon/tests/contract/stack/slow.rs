@@ -98,7 +98,7 @@ fn standby_gets_each_upgrade_and_keeps_it_through_a_prune() {
     let _restart = cluster.begin(old, "restart stack");
     eventually("the new version starts", || primary.read(STARTED_IMAGE) == "3\n");
     assert_eq!(standby.shell("grep -lx 3 /var/lib/hastmon/containers-stack/blobs/* | wc -l").trim(), "1");
-    eventually("the standby is ready", || !cluster.ask(old, "status stack").contains("is not ready"));
+    eventually("the standby is ready", || cluster.ask(old, "status stack").contains(" is ready"));
     standby.shell("/usr/local/sbin/docker system prune -af");
     primary.power_off();
     eventually("the standby takes over", || runs(standby));

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use hastmon_replica::{Check, FailedCheck};
+use hastmon_replica::{Check, FailedCheck, Remedy};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
@@ -91,12 +91,15 @@ pub fn not_listening(addresses: &[IpAddr], port: u16) -> impl Iterator<Item = Ip
 
 /// The finding for an address on which the server does not listen, usually because it was added after the server's start.
 pub fn unheard_address(address: IpAddr, resource: &str) -> FailedCheck {
-    let cause = match NonlocalBind::read_only_setting(address) {
-        Some(setting) => format!(", because {setting} is read-only here: set it to 1 from outside the container, and"),
-        None => " until the server restarts:".to_owned(),
+    let restart = Some(format!("hastmonctl apply --restart {resource}"));
+    let (cause, advice) = match NonlocalBind::read_only_setting(address) {
+        Some(setting) => {
+            (format!(", because {setting} is read-only here"), "Set it to 1 from outside the container, and run:")
+        }
+        None => (" until the server restarts".to_owned(), "Run on any node:"),
     };
-    let text = format!("nothing listens on {address}{cause} run hastmonctl apply --restart {resource}");
-    FailedCheck::new(Check::Address, address.to_string(), text)
+    let failed = FailedCheck::new(Check::Address, address.to_string(), format!("nothing listens on {address}{cause}"));
+    FailedCheck { remedies: vec![Remedy::Advice(advice.into(), restart)], ..failed }
 }
 
 #[cfg(all(test, target_os = "linux"))]

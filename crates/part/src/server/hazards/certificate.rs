@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_replica::{Finding, Remedy, Topic};
 use hastmon_sys::files;
 use hastmon_sys::program::now;
 use jiff::civil::DateTime;
@@ -44,7 +45,7 @@ pub struct Certificate {
     due: Duration,
     /// The server's own certificate, then its issuers. `None` for one that cannot be read.
     chain: Vec<Option<Validity>>,
-    remedy: String,
+    remedy: Option<Remedy>,
 }
 
 impl Certificate {
@@ -64,8 +65,8 @@ impl Certificate {
         if chain.is_empty() {
             chain.push(None);
         }
-        let remedy =
-            format!("renew {} if it is still the same, then run there: {}", server.file.display(), server.reload);
+        let advice = format!("Renew {} if it is still the same, then run in that server:", server.file.display());
+        let remedy = Some(Remedy::Advice(advice.into(), Some(server.reload.to_owned())));
         let mut read = Self { stamp, due: now(), chain, remedy };
         read.due += if is_served && read.warning().is_none() { REPEAT } else { REPEAT_SOON };
         read
@@ -78,29 +79,37 @@ impl Certificate {
         }
     }
 
-    pub(super) fn warning(&self) -> Option<String> {
+    pub(super) fn warning(&self) -> Option<Finding> {
         self.warning_at(Offset::UTC.to_datetime(Timestamp::now()))
     }
 
-    fn warning_at(&self, time: DateTime) -> Option<String> {
+    fn warning_at(&self, time: DateTime) -> Option<Finding> {
         let show = |time: DateTime| format!("{} {} UTC", time.date(), time.time());
         let mut problems = Vec::new();
         for (place, validity) in self.chain.iter().enumerate() {
             let subject = if place == 0 { "its TLS certificate" } else { "an issuer in its TLS certificate chain" };
-            let (since, problem) = match *validity {
-                None => (DateTime::MAX, "cannot be read, so its expiry is unknown".to_owned()),
+            let (since, summary, problem) = match *validity {
+                None => (
+                    DateTime::MAX,
+                    "a TLS certificate cannot be read",
+                    "cannot be read, so its expiry is unknown".to_owned(),
+                ),
                 Some(Validity { until, .. }) if until < time => {
-                    (until, format!("expired on {}, so clients that verify it cannot connect", show(until)))
+                    let problem = format!("expired on {}, so clients that verify it cannot connect", show(until));
+                    (until, "a TLS certificate has expired", problem)
                 }
-                Some(Validity { from, .. }) if time < from => (time, format!("is not valid before {}", show(from))),
+                Some(Validity { from, .. }) if time < from => {
+                    (time, "a TLS certificate is not valid yet", format!("is not valid before {}", show(from)))
+                }
                 Some(validity @ Validity { until, .. }) if time.duration_until(until) <= validity.notice() => {
-                    (until, format!("expires on {}", show(until)))
+                    (until, "a TLS certificate expires soon", format!("expires on {}", show(until)))
                 }
                 Some(_) => continue,
             };
-            problems.push((since, format!("{subject} {problem}: {}", self.remedy)));
+            problems.push((since, format!("{subject} {problem}"), summary));
         }
-        problems.into_iter().min().map(|(_, text)| text)
+        let (_, text, summary) = problems.into_iter().min()?;
+        Some(Finding::of_copy(Topic::Certificate, summary).because(text).with(self.remedy.clone()))
     }
 }
 
@@ -167,7 +176,8 @@ tXLGOE69rGoE8tHIclAuRiT2JLOY
     #[test]
     fn warning_begins_two_weeks_before_the_expiry() {
         let certificate = Certificate { chain: chain_in(PEM), ..Certificate::default() };
-        let on = |year, month, day| certificate.warning_at(date(year, month, day).at(0, 0, 0, 0));
+        let on =
+            |year, month, day| Some(certificate.warning_at(date(year, month, day).at(0, 0, 0, 0))?.detail.to_string());
         assert!(on(2026, 12, 31).unwrap().contains("not valid before 2026-12-31 20:31:26 UTC"));
         assert_eq!([on(2027, 1, 1), on(2126, 11, 23)], [None, None]);
         assert!(on(2126, 11, 24).unwrap().contains("expires on 2126-12-07 20:31:26 UTC"));
@@ -186,7 +196,7 @@ tXLGOE69rGoE8tHIclAuRiT2JLOY
     fn issuer_that_expires_first_is_named() {
         let (from, day) = (date(2029, 1, 1).at(0, 0, 0, 0), |day| date(2030, 1, day).at(0, 0, 0, 0));
         let chain = [9, 5].map(|last| Some(Validity { from, until: day(last) })).to_vec();
-        let warning = Certificate { chain, ..Certificate::default() }.warning_at(day(2)).unwrap();
+        let warning = Certificate { chain, ..Certificate::default() }.warning_at(day(2)).unwrap().detail;
         assert!(warning.starts_with("an issuer") && warning.contains("2030-01-05"));
     }
 
@@ -217,7 +227,7 @@ tXLGOE69rGoE8tHIclAuRiT2JLOY
     fn file_is_read_if_no_handshake_is_possible() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let server = TlsServer { listen: "*", port: 0, request: &[], file: file.path(), reload: "" };
-        assert!(Certificate::read(&server, String::new()).warning().unwrap().contains("cannot be read"));
+        assert!(Certificate::read(&server, String::new()).warning().unwrap().detail.contains("cannot be read"));
         std::fs::write(file.path(), PEM.repeat(2)).unwrap();
         let read = Certificate::read(&server, "first".into());
         assert_eq!(read.chain.iter().flatten().count(), 2);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use hastmon_replica::{Finding, Remedy, Topic};
 use hastmon_sys::proc;
 
 /// The child processes that one round examines, so that its cost does not grow with the number of sessions.
@@ -14,23 +15,20 @@ const TEMPORARY: [&str; 7] = ["/memfd:", "/SYSV", "/anon_hugepage", "/dev/", "/r
 pub struct Replaced {
     /// The child that is examined first. The search stays at a child with a replaced file.
     next_child: u32,
-    warning: Option<String>,
+    warning: Option<Finding>,
 }
 
 impl Replaced {
     /// Examines the main process and some of its children, which load libraries of their own.
     pub fn test(&mut self, pid: &str, resource: &str, node: &str, is_primary: bool) {
         self.warning = used_by(pid).or_else(|| self.used_by_children(pid)).map(|file| {
-            let next = if is_primary {
-                format!("run: hastmonctl apply --restart {resource}")
-            } else {
-                format!("run on {node}: hastmonctl replica restart {resource}")
-            };
-            format!("the server still uses the replaced file {file}, and needs a restart: {next}")
+            Finding::of_copy(Topic::Replaced, "the server needs a restart after an upgrade")
+                .because(format!("the server still uses the replaced file {file}, and needs a restart"))
+                .with([Remedy::restart(resource, node, is_primary)])
         });
     }
 
-    pub(super) fn warning(&self) -> Option<String> {
+    pub(super) fn warning(&self) -> Option<Finding> {
         self.warning.clone()
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::super::decide::{Choice, Upgrade};
-use super::super::goal::{Answer, Notice, Request, RequestKind};
+use super::super::goal::{Answer, Request, RequestKind};
 use super::super::image::Image;
 use super::{Keeper, Service};
 
@@ -87,10 +87,7 @@ impl Keeper<'_> {
     /// Updates the answer. Returns whether an order has just taken effect, which needs another look.
     pub(super) fn answer(&mut self) -> bool {
         let Some(order) = &mut self.order else { return false };
-        let not_saved = self
-            .notices
-            .iter()
-            .find_map(|notice| if let Notice::NotCopied(why) = notice { Some(why.clone()) } else { None });
+        let not_saved = self.failures.first().cloned();
         let is_upgrade = !order.images.is_empty();
         let answer = match (self.peers.unfinished(), not_saved.or_else(|| self.peers.failure())) {
             _ if order.answer.is_some() => order.answer.clone(),

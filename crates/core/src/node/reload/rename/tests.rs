@@ -156,8 +156,9 @@ fn silent_holder_of_pinned_votes_is_replaced_only_once_it_is_stated_to_be_off() 
         let replaced = load(&file(resources).replace("10.0.0.1", "10.0.0.9"), &NodeName::new("b").unwrap());
         let preview = net.daemon(B).preview(net.now, &replaced.config.unwrap(), 0).unwrap();
         let faults = |off: &[String]| {
-            let refuses =
-                |(name, nodes): &(&String, &Vec<String>)| crate::lease::unseen::require_off(name, nodes, off).is_err();
+            let refuses = |(name, nodes): &(&String, &alloc::vec::Vec<String>)| {
+                crate::lease::unseen::require_off(name, nodes, off).is_err()
+            };
             preview.replaced_primaries.iter().filter(refuses).count()
         };
         assert_eq!((faults(&[]), faults(&["a".into()])), (usize::from(is_paused), 0));

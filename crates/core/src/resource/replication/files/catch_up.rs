@@ -3,7 +3,7 @@
 //! The primary first makes a full pass, because a change without a notification is in no lag yet. The target must then
 //! reach the position after that pass. Only the changes since are left for the last round, during which clients wait.
 
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use hastmon_replica::FilesReport;
@@ -38,7 +38,7 @@ pub(super) struct CatchUp {
 /// A standby's own words on why it is behind.
 fn why_behind(report: &Report) -> Option<String> {
     let transfer = report.warnings.iter().find(|warning| warning.subject == FilesReport::TRANSFER);
-    transfer.map(|warning| &warning.text).or(report.summary()).cloned()
+    transfer.map(|warning| warning.explanation().to_string()).or_else(|| report.summary())
 }
 
 impl Replicas {

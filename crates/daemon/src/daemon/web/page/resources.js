@@ -15,7 +15,7 @@ const HEALTH = {
   stopped: ["warning", "Stopped"],
   paused: ["warning", "Paused"],
   exposed: ["warning", "Running, no failover"],
-  unready: ["warning", "Running, standby not ready"],
+  unready: ["warning", "Running, standby warning"],
   healthy: ["ok", "Running"],
 };
 const PROBES = { failing: ["critical", "fails"], pending: ["unknown", "is pending"], passing: ["ok", "passes"] };
@@ -63,7 +63,7 @@ function replica({ node, state, in_sync, lag_bytes, lag_transactions, files_lag_
 
 /** The causes and remedies are listed once, among the problems. */
 function standby({ node, ready, causes, text }) {
-  const state = causes.includes("unreachable") ? "is unreachable" : "is not ready";
+  const state = causes.includes("unreachable") ? "is unreachable" : "needs attention";
   return ready ? fact("ok", text) : fact("warning", html("span", { title: text }, `${node} ${state}`));
 }
 

@@ -11,7 +11,7 @@ const STAMP_RESOLUTION: Duration = Duration::from_secs(2);
 
 /// The unlogged tables in each database directory. A directory is listed again only after it has changed.
 #[derive(Clone, Default)]
-pub struct UnloggedFiles(BTreeMap<PathBuf, Listing>);
+pub(crate) struct UnloggedFiles(BTreeMap<PathBuf, Listing>);
 
 #[derive(Clone)]
 struct Listing {
@@ -23,7 +23,7 @@ struct Listing {
 
 impl UnloggedFiles {
     /// The directories in which an unlogged table has pages.
-    pub fn with_rows(&mut self, directories: Vec<PathBuf>) -> Result<Vec<PathBuf>, String> {
+    pub(crate) fn with_rows(&mut self, directories: Vec<PathBuf>) -> Result<Vec<PathBuf>, String> {
         let (mut before, mut found) = (std::mem::take(&mut self.0), Vec::new());
         for directory in directories {
             match self.has_rows(&directory, before.remove(&directory)) {

@@ -1,14 +1,14 @@
-//! Problems that do not keep a copy from working. A copy can have several, and none hides another.
-
-use alloc::string::String;
+//! The stable names under which `status --json` lists the warnings of a copy.
 
 use serde::{Deserialize, Serialize};
 
-/// The kind of a [`Warning`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::EnumString, strum::IntoStaticStr)]
+/// What a warning of a copy is about.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::EnumString, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
-pub enum WarningKind {
+pub enum Topic {
     /// Commits do not wait for the right standbys.
     CommitWait,
     /// A subscription can lose rows in a failover.
@@ -39,13 +39,14 @@ pub enum WarningKind {
     SetAside,
     /// A standby is not known to have the same rows as the primary.
     Comparison,
-    /// A kind of a later release.
+    /// Any other topic, such as one of a later release.
+    #[default]
     #[serde(other)]
     Unknown,
 }
 
-impl WarningKind {
-    /// Whether monitoring reports a warning of this kind. `status` shows all of them.
+impl Topic {
+    /// Whether monitoring reports a warning with this topic. `status` shows all of them.
     pub const fn raises_alarm(self, is_primary: bool) -> bool {
         match self {
             Self::Certificate | Self::Replaced | Self::Files | Self::SetAside | Self::Comparison => true,
@@ -54,30 +55,4 @@ impl WarningKind {
             _ => is_primary,
         }
     }
-}
-
-/// One problem of a copy. The kind and the subject identify it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Warning {
-    /// The kind.
-    pub kind: WarningKind,
-    /// The name of the slot or other object, if the kind can occur more than once.
-    pub subject: String,
-    /// The problem and its remedy, in one line without secrets.
-    pub text: String,
-}
-
-impl Warning {
-    /// The most warnings of one copy, because each heartbeat carries them. That is room for every kind and several slots.
-    pub const MAX: usize = 16;
-
-    /// A warning without a subject.
-    pub fn new(kind: WarningKind, text: String) -> Self {
-        Self { kind, subject: String::new(), text }
-    }
-}
-
-/// The one line for formats that have no list: the detail, or else the first warning.
-pub fn summary<'a>(detail: Option<&'a String>, warnings: &'a [Warning]) -> Option<&'a String> {
-    detail.or(warnings.first().map(|warning| &warning.text))
 }
