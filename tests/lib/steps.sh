@@ -30,7 +30,7 @@ build_package() {
 }
 
 # The simulator and the models share one optimised build.
-optimised() { cargo "$1" --locked --profile simulation -p hastmon-simulator -p hastmon-core --features hastmon-simulator/mutations "${@:2}"; }
+optimised() { cargo "$1" --locked --profile simulation -p hastmon-simulator -p hastmon-core -p hastmon-lease --features hastmon-simulator/mutations "${@:2}"; }
 build_searches() { optimised build --bin hastmon-simulator --test in_sync_model --test only_copy_model; }
 models() { optimised test "$@" -- --ignored --test-threads=1; }
 
