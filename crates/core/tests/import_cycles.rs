@@ -1,5 +1,5 @@
 //! Checks that there are no import cycles between files, so that each can be understood from those it imports. Imports
-//! between a module and its own submodules are ignored.
+//! between a module and its own submodules are ignored. Also checks which crates may depend on which.
 
 // Makes clippy treat the helper functions as test code.
 #![cfg(test)]
@@ -19,6 +19,10 @@ fn modules(root: &Path, at: &Path, found: &mut Modules) {
         }
         if entry.is_dir() {
             modules(root, &entry, found);
+            continue;
+        }
+        // A script can have the same name as the module that embeds it.
+        if entry.extension().is_none_or(|extension| extension != "rs") {
             continue;
         }
         let relative = entry.strip_prefix(root).unwrap().with_extension("");
@@ -114,24 +118,28 @@ fn find_cycle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>>
     None
 }
 
+fn crates_folder() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+fn crate_names() -> Vec<String> {
+    let entries = fs::read_dir(crates_folder()).unwrap();
+    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+/// The crates of the product that the manifest of `name` lists, also for its tests and for single targets.
+fn dependencies(name: &str) -> BTreeSet<String> {
+    let manifest = fs::read_to_string(crates_folder().join(name).join("Cargo.toml")).unwrap();
+    let paths = manifest.split("path = \"../").skip(1).map(|rest| rest.split('"').next().unwrap());
+    paths.filter(|path| *path != "testing").map(String::from).collect()
+}
+
 #[test]
 fn no_import_cycles_between_files() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    for name in [
-        "config",
-        "core",
-        "ctl",
-        "daemon",
-        "directory",
-        "host",
-        "left-behind",
-        "parts",
-        "probes",
-        "replica",
-        "simulator",
-        "sys",
-    ] {
-        let (root, mut all) = (crates.join(name).join("src"), Modules::new());
+    // The crate `hastmon` has only the two `main` functions, and the others are test code.
+    const EXEMPT: [&str; 3] = ["harness", "hastmon", "testing"];
+    for name in crate_names().into_iter().filter(|name| !EXEMPT.contains(&name.as_str())) {
+        let (root, mut all) = (crates_folder().join(&name).join("src"), Modules::new());
         modules(&root, &root, &mut all);
         assert!(all.contains_key(""), "{name}: the root module was not found");
         let graph = all.iter().map(|(module, file)| (module.clone(), imports(module, file, &all))).collect();
@@ -141,9 +149,8 @@ fn no_import_cycles_between_files() {
 
 #[test]
 fn only_the_programs_import_ctl() {
-    let crates = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap().map(Result::unwrap);
-    let users = crates.filter(|it| fs::read_to_string(it.path().join("Cargo.toml")).unwrap().contains("../ctl"));
-    assert_eq!(users.map(|it| it.file_name()).collect::<Vec<_>>(), ["hastmon"]);
+    let users: Vec<_> = crate_names().into_iter().filter(|name| dependencies(name).contains("ctl")).collect();
+    assert_eq!(users, ["hastmon"]);
 }
 
 /// The code for hastmon 0.3 has a part in each layer, so it is exempt.
@@ -162,17 +169,29 @@ fn modules_of_the_core_form_layers() {
 }
 
 #[test]
-fn no_replicated_part_imports_another() {
-    const REPLICATED: [&str; 5] = ["drbd", "mariadb", "postgresql", "redis", "replicated_script"];
-    let (root, mut all) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../parts/src"), Modules::new());
-    modules(&root, &root, &mut all);
-    assert!(REPLICATED.iter().all(|part| all.contains_key(*part)));
-    let part_of = |module: &str| REPLICATED.into_iter().find(|part| module.split("::").next() == Some(part));
-    for (module, file) in &all {
-        let Some(own) = part_of(module) else { continue };
-        for used in imports(module, file, &all) {
-            assert!(part_of(&used).is_none_or(|part| part == own), "{module} imports {used}");
+fn no_engine_depends_on_another() {
+    const ENGINES_AND_SERVICES: [&str; 6] = ["directory", "drbd", "mariadb", "postgresql", "redis", "services"];
+    for name in ENGINES_AND_SERVICES.into_iter().chain(["part"]) {
+        let used = dependencies(name);
+        assert!(used.contains("config"), "{name}: the manifest was not understood");
+        for other in ENGINES_AND_SERVICES {
+            assert!(!used.contains(other), "{name} depends on {other}");
         }
+    }
+}
+
+#[test]
+fn lease_depends_only_on_config_and_replica() {
+    assert_eq!(dependencies("lease").into_iter().collect::<Vec<_>>(), ["config", "replica"]);
+}
+
+/// Such a folder collects unrelated code.
+#[test]
+fn no_folder_is_called_shared() {
+    let mut folders = vec![crates_folder().to_path_buf()];
+    while let Some(folder) = folders.pop() {
+        assert!(!folder.ends_with("shared"), "name {} after its subject", folder.display());
+        folders.extend(fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()));
     }
 }
 

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 /// A rebuild needs an approval of the gate, and kept data has its own bound, also a data directory that was set aside whole.
 /// A deployment removes only the directory that `mktemp` has just made for its package.
 const APPROVED: [&str; 6] = [
-    "parts/src/shared/kept.rs",
+    "part/src/store/kept.rs",
     "directory/src/engine/side.rs",
     "directory/src/engine/whole.rs",
-    "parts/src/mariadb/clone.rs",
-    "parts/src/postgresql/rebuild",
+    "mariadb/src/clone.rs",
+    "postgresql/src/rebuild",
     "ctl/src/setup/deploy/ssh.rs",
 ];
+
+/// Test code, and the crates that do no I/O but whose messages name commands.
+const EXEMPT: [&str; 8] = ["harness", "simulator", "testing", "cluster", "config", "core", "lease", "replica"];
 
 fn deletes_recursively(code: &str) -> bool {
     let lines = code.lines().filter(|line| !["//", "# "].iter().any(|mark| line.trim_start().starts_with(mark)));
@@ -42,9 +45,10 @@ fn find_deleters(path: PathBuf, found: &mut Vec<PathBuf>) {
 #[test]
 fn only_approved_files_delete_recursively() {
     let (crates, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), Vec::new());
-    // The core does no I/O, but its messages name commands.
-    for name in ["ctl", "daemon", "directory", "hastmon", "host", "left-behind", "parts", "probes", "sys"] {
-        find_deleters(crates.join(name), &mut found);
+    for folder in fs::read_dir(crates).unwrap().map(|entry| entry.unwrap().path()) {
+        if !EXEMPT.iter().any(|name| folder.ends_with(name)) {
+            find_deleters(folder, &mut found);
+        }
     }
     assert!(found.contains(&crates.join(APPROVED[0])), "the search is broken");
     found.retain(|path| !APPROVED.iter().any(|approved| path.to_string_lossy().contains(approved)));

@@ -98,8 +98,11 @@ fn add_code(path: &Path, code: &mut String) {
 #[test]
 fn released_literals_are_still_in_the_code() {
     let (crates, mut code) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), String::new());
-    for name in ["config", "core", "ctl", "daemon", "directory", "host", "left-behind", "parts", "sys"] {
-        add_code(&crates.join(name).join("src"), &mut code);
+    for folder in fs::read_dir(crates).unwrap().map(|entry| entry.unwrap().path()) {
+        // A literal in test code does not count.
+        if !["harness", "simulator", "testing"].iter().any(|name| folder.ends_with(name)) {
+            add_code(&folder.join("src"), &mut code);
+        }
     }
     let missing: Vec<_> = golden::lines("literals.txt").into_iter().filter(|literal| !code.contains(literal)).collect();
     assert_eq!(missing, [""; 0], "released literals are gone");
