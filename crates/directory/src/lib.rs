@@ -1,4 +1,7 @@
 //! The `directory` part: replicates trees of files asynchronously. All directories of a resource form one copy.
+//!
+//! The module `engine` defines most terms. The *survey* lists a primary's files that are open or mapped for writing. The
+//! writes to a *silent file* are never notified, so each round of a moment examines it.
 
 #[cfg(target_os = "linux")]
 mod engine;

@@ -3,8 +3,12 @@
 //! DRBD is set to freeze a primary's I/O when the connection breaks. The replica helper thaws it once the voters have
 //! removed the other copy from the in-sync set, so no write is acknowledged that the next primary could lack.
 //!
+//! A *generation* is a random ID of the data. A copy takes a new one when it begins to write alone.
+//!
 //! `decide` and `record` are the pure decisions, `replica` observes and acts for them, and `hooks` promotes and demotes.
 //! `frozen` ends a primary that cannot be thawed. `kernel`, `definition` and `device` talk to DRBD and the disk.
+//! `addresses` finds the two ends of a connection, and `notes` passes facts between hastmon's processes. `plugin` is the
+//! interface to the rest of hastmon.
 
 #[cfg(target_os = "linux")]
 mod addresses;

@@ -1,6 +1,8 @@
 //! A MariaDB server with semi-synchronous replication. Each server process starts read-only with a new server ID, and is
 //! promoted at most once. A demotion ends the process.
 //!
+//! A *reserve* is a standby that streams while another has the one place in the in-sync set.
+//!
 //! - `plugin`, `hooks`: the interface to the rest of hastmon; promotion and demotion
 //! - `replica`, `observe`, `decide`: one step of the replica
 //! - `launch`, `standby`, `relay`, `clone`: the actions that `decide` chooses

@@ -12,12 +12,13 @@
 //! - `replay`, `checkpoint`: what would delay a move of the primary
 //! - `closed`, `records`: a standby that accepts no connections
 //! - `settings`, `limits`, `listen`, `access`, `tls`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
-//! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
+//! - `instance`, `side`, `files`, `processes`, `writer`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `local_commits`, `sorting`, `unlogged`, `unlogged_files`: data that replication alone does not protect
 //! - `admin`, `hold`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server serves clients or could do so, would start again, and archives its WAL
 //! - `migrate`: converts stored formats
 //! - `connection`, `password`, `session`: queries
+//! - `pgbouncer`: the admin console through which clients are held
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,6 +6,7 @@
 //! - `client`: the server's protocol; `session` keeps one connection
 //! - `activity`: whether a silent server is busy or frozen
 //! - `instance`: the running server, and the files through which hastmon's processes share it
+//! - `access`: how replicas reach the server, and their password
 //! - `tls`: whether replication uses TLS, and the primary's port for that
 //! - `unit`: keeps the distribution's unit from starting the server
 //! - `hooks`: promotes and demotes
@@ -16,6 +17,7 @@
 //! - `keep`: saves the data, and sets it aside
 //! - `repair`: repairs append-only files that the server rejects; `logs` reads their format
 //! - `migrate`: converts stored formats
+//! - `eviction`: whether a replica would evict keys that its primary keeps
 //! - `audit`: whether the server is ready for the primary's clients
 
 mod access;

@@ -1,6 +1,10 @@
 //! The container images of a resource. hastmon records each image that runs, keeps a copy of it outside the engine, and
 //! sends it to the other data nodes. A start then uses the recorded version, whatever its name refers to by now.
 //!
+//! A *version* is a digest of an image's content. The *plan* has the versions for a node's next start, and the *manifest*
+//! those that the last primary runs, with their names and networks. In a *rehearsal*, a standby creates a stack's
+//! containers without mounts, and removes them.
+//!
 //! - `keeper`: the helper that does this on each data node; `goal`: its messages; `decide`: its decisions
 //! - `survey`: what the parts tell the helper; `plan`: what the helper tells their next start
 //! - `client`, `catalog`, `image`: an engine; `kept`: hastmon's images in it; `store`: their copies on disk

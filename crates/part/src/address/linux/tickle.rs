@@ -1,4 +1,5 @@
-//! Sends empty TCP acknowledgements through a raw socket.
+//! Sends empty TCP acknowledgements through a raw socket. Such a *tickle* makes a client find out that its connection
+//! is gone.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
