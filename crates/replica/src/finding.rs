@@ -303,6 +303,7 @@ impl Finding {
     /// Discards all but what may be served without authentication.
     pub fn hide(&mut self) {
         [&mut self.summary, &mut self.gist, &mut self.detail].into_iter().for_each(Message::hide);
+        self.subject.clear();
         self.remedies
             .retain(|remedy| !matches!(remedy, Remedy::Advice(text, _) if text.public_form() != text.as_str()));
     }

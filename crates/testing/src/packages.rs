@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 const DPKG: &str = "var/lib/dpkg";
 
 /// A process that holds the lock of apt until its standard input is closed.
+#[expect(clippy::unwrap_used, reason = "a failure fails the test")]
 pub fn lock(root: &Path, status: &str) -> Child {
     fs::create_dir_all(root.join(DPKG).join("updates")).unwrap();
     fs::write(root.join(DPKG).join("status"), format!("Package: app\nStatus: install ok {status}\n")).unwrap();

@@ -65,7 +65,11 @@ pub(super) fn of_takeover(reason: &Reason<NoFailover>, veto: Option<&Veto>) -> S
 /// The veto that a received sentence stands for.
 pub(super) fn veto_in(text: &str) -> Option<Veto> {
     let (hazard, why) = VETOES.iter().find_map(|(hazard, head)| Some((*hazard, text.strip_prefix(head)?)))?;
-    Some(if hazard == Hazard::OtherSorting { Veto::other_sorting() } else { Veto::other_image(why) })
+    Some(if hazard == Hazard::OtherSorting {
+        Veto { why: why.into(), ..Veto::other_sorting() }
+    } else {
+        Veto::other_image(why)
+    })
 }
 
 /// In a status reply: a missing node whose host is up while its daemon is not.

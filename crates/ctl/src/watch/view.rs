@@ -606,7 +606,7 @@ j/k select  s switch";
         let question = "\nReally? y = yes, every other key = no: hastmonctl switchover web b";
         assert!(found.ends_with(question), "{found}");
         let found = screen(&model, at(0), (30, 8));
-        assert!(found.ends_with("\nReally? y = yes, every other\nkey = no:\nhastmonctl switchover web b"), "{found}");
+        assert!(found.ends_with("\nReally? y = yes,\nevery other key = no:\nhastmonctl switchover web b"), "{found}");
     }
 
     #[test]

@@ -100,8 +100,9 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
     })
 }
 
-/// The fields that 1.0.0-rc.3 sends only for 1.0.0-rc.2.
+/// The fields that 1.0.0-rc.3 sends only for 1.0.0-rc.2, and a flag for which `copy_doubt` now stands.
 const DROPPED: &[&str] = &[
+    "copy_sorts_differently:u8",
     "asks_holder:u8",
     "reads_notice:u8",
     "sync_clears:u8",

@@ -125,7 +125,10 @@ impl Pair {
 
     #[track_caller]
     pub(crate) fn says(&mut self, node: usize, text: &str) {
-        let all = |it: &Report| format!("{:?} {:?}", it.detail, it.warnings);
+        let all = |it: &Report| {
+            let warnings: Vec<_> = it.warnings.iter().map(hastmon_replica::Finding::explanation).collect();
+            format!("{:?} {warnings:?}", it.detail.as_ref().map(ToString::to_string))
+        };
         self.wait(|reports| all(&reports[node]).contains(text));
     }
 

@@ -109,10 +109,12 @@ fn writes_into_a_replaced_tree_stay_and_are_reported_after_a_move() {
     pair.converge();
     sh("mv a old; mkdir a; echo late >a/upload");
     pair.says(A, "was replaced");
-    pair.says(A, "replica rebuild app, then hastmonctl switchover app");
+    pair.says(A, "replica rebuild app. After that rebuild: hastmonctl switchover app");
     pair.hand_over(A);
     pair.follow(A, Rebuild::IfNeeded);
-    pair.says(A, "replica rebuild app (use a standby's files)");
+    pair.wait(|[a, _]| {
+        a.summary().is_some_and(|text| text.ends_with("files, run on a: hastmonctl replica rebuild app"))
+    });
     assert_eq!(sh("cat a/upload; ls b"), "late\nf");
 }
 

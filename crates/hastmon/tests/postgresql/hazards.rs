@@ -27,7 +27,7 @@ fn expiring_certificate_and_unlogged_rows_are_named_and_planned_work_asks_first(
     let shown = wait_some("cluster names both", || {
         pause(Duration::from_millis(300));
         let shown = db.ctl("w", &["cluster"]).stdout;
-        (shown.contains("the TLS certificate on b expires soon") && shown.contains(UNLOGGED)).then_some(shown)
+        (shown.contains("a TLS certificate expires soon on b") && shown.contains(UNLOGGED)).then_some(shown)
     });
     assert!(!shown.starts_with("OK") && !shown.contains("problem: unlogged"), "{shown}");
 

@@ -222,7 +222,8 @@ fn standby_that_cannot_run_a_part_is_reported_as_unready_on_all_nodes() {
     let checked = lab.ctl("a", &["check"]).stdout;
     assert!(checked.contains("any 1 may fail when all of them work, and none now"), "{checked}");
     assert!(checked.contains("! res: address 10.88.0.100/24 cannot run on b [standby-not-ready]"), "{checked}");
-    assert!(checked.contains(&format!("b would take over only as a last resort: {why}")), "{checked}");
+    let unwrapped = checked.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(unwrapped.contains(&format!("b would take over only as a last resort: {why}")), "{checked}");
     join_subnet(&lab, "b", 2);
     wait_for("b is ready", || lab.res("b").field("standby").starts_with("would take over in about"));
     wait_for("a knows", || lab.ctl("a", &["check"]).stdout.contains("any 1 may fail\n"));

@@ -168,10 +168,15 @@ mod tests {
 
     #[test]
     fn warning_about_a_lost_peer_names_the_command_for_a_reboot_without_it() {
-        let remedy = "db: a would wait for b after a reboot. Run on a: hastmonctl takeover db";
-        let mut cause = Cause { consequences: vec!["db: 1 of 2 votes".into(), remedy.into()], ..Cause::default() };
-        cause.problem.level = Severity::Warning;
-        let view = ClusterView { level: Severity::Warning, causes: vec![cause], ..ClusterView::default() };
+        use hastmon_cluster::view::causes::{Absence, group};
+        use hastmon_replica::finding::{Finding, Relation};
+
+        let remedy = "db: a would wait for b after a reboot; run on a: hastmonctl takeover db";
+        let lost = |summary| Finding::new(Default::default(), false, summary).related(Relation::Absence, true);
+        let findings =
+            [lost("1 of 2 votes"), lost("a would wait for b after a reboot").run("a", "hastmonctl takeover db".into())];
+        let causes = group(&findings.map(|it| Cause::of(&it, Some("db"), None)), &Absence::of(vec!["b"], &[]));
+        let view = ClusterView { level: Severity::Warning, causes, ..ClusterView::default() };
         let text = Message::of(&view, &Record::default(), &[]).text();
         assert!(text.contains(remedy) && !text.contains("votes"), "{text}");
     }

@@ -198,7 +198,7 @@ fn failed_checks_of_the_primary_and_a_failing_next_start_are_reported_everywhere
     cluster.run(30_000);
     for detail in [A, B, C].map(|at| cluster.net.detail(at, RESOURCE)) {
         let [of_server, of_node] = &detail.findings[..] else { panic!("{:?}", detail.findings) };
-        assert!(of_server.is_severe() && of_server.detail == "clients of the server on a fail: no such locale");
+        assert!(of_server.is_severe() && of_server.text() == "the server on a cannot open a database: no such locale");
         assert_eq!(*of_node, next_start);
         assert_eq!(detail.runs_on.as_deref(), Some("a"));
     }

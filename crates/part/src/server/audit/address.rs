@@ -127,10 +127,14 @@ mod tests {
         if !is_isolated(&["--mount", "--net"]) {
             return;
         }
-        let text = || unheard_address([192, 0, 2, 10].into(), "db").text;
-        assert!(text().contains("until the server restarts: run hastmonctl apply --restart db"), "{}", text());
+        let text = || unheard_address([192, 0, 2, 10].into(), "db").finding("a", false).explanation();
+        assert!(
+            text().contains("until the server restarts. Run on any node: hastmonctl apply --restart db"),
+            "{}",
+            text()
+        );
         assert!(run("mount", &["--bind", "-o", "ro", "/proc/sys", "/proc/sys"]));
-        assert!(text().contains("net.ipv4.ip_nonlocal_bind is read-only here: set it to 1"), "{}", text());
+        assert!(text().contains("net.ipv4.ip_nonlocal_bind is read-only here. Set it to 1"), "{}", text());
     }
 
     #[test]
