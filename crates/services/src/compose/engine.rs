@@ -129,21 +129,28 @@ impl Engine {
         last_lines(masked_output(errors, &known).trim_end().lines().last().unwrap_or_default())
     }
 
-    fn compose_program(&self) -> Command {
+    /// `socket` takes the place of Docker's. A variable could name it too, but Compose would fill that into the file.
+    fn compose_program(&self, socket: Option<&Path>) -> Command {
         if self.is_podman() {
             return command("podman-compose");
         }
-        if exists_in(PATH, "docker-compose") && !exists_in(PLUGIN_PATH, "docker-compose") {
-            return command("docker-compose");
+        let is_standalone = exists_in(PATH, "docker-compose") && !exists_in(PLUGIN_PATH, "docker-compose");
+        let mut command = command(if is_standalone { "docker-compose" } else { "docker" });
+        command.args(socket.map(|socket| format!("--host=unix://{}", socket.display())));
+        if !is_standalone {
+            command.arg("compose");
         }
-        let mut command = command("docker");
-        command.arg("compose");
         command
     }
 
     /// Compose for the stack. Podman merges a `derived` file last, and Docker reads no other.
     pub(super) fn compose_with(&self, derived: Option<&Path>) -> Command {
-        let mut command = self.compose_program();
+        self.compose_through(None, derived)
+    }
+
+    /// Like [`compose_with`](Self::compose_with), with another `socket` than Docker's own.
+    pub(super) fn compose_through(&self, socket: Option<&Path>, derived: Option<&Path>) -> Command {
+        let mut command = self.compose_program(socket);
         command.current_dir(self.directory()).env("PWD", self.directory());
         match (derived, &self.0.files) {
             (Some(file), _) if self.is_podman() => {
@@ -162,7 +169,7 @@ impl Engine {
 
     /// Compose for a file that needs nothing from the stack's directory.
     pub(super) fn compose_alone(&self, file: &Path, project: &str) -> Command {
-        let mut command = self.compose_program();
+        let mut command = self.compose_program(None);
         command.current_dir("/").args(["--project-name", project, "--file"]).arg(file);
         if self.is_podman() {
             command.arg("--in-pod=false");
@@ -339,5 +346,13 @@ mod tests {
         let (directory, engine) = (directory.path().display().to_string(), Some(ContainerEngine::Podman));
         let command = Engine(ComposeLine { directory, engine, ..ComposeLine::default() }).compose_with(None);
         assert_eq!(command.get_args().collect::<Vec<_>>(), ["--profile=mail", "--profile=cron"]);
+    }
+
+    #[test]
+    fn compose_finds_the_relay_in_no_variable_that_it_could_pass_to_a_container() {
+        let engine = Engine(ComposeLine { engine: Some(ContainerEngine::Docker), ..ComposeLine::default() });
+        let command = engine.compose_through(Some("/run/relay.sock".as_ref()), None);
+        assert_eq!(command.get_args().next().unwrap(), "--host=unix:///run/relay.sock");
+        assert!(command.get_envs().eq(engine.compose_with(None).get_envs()));
     }
 }

@@ -1,6 +1,7 @@
 //! Creates the containers of a stack with the planned images, and starts nothing.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 
 use hastmon_sys::program::now;
@@ -35,9 +36,9 @@ impl Stack {
     }
 
     /// `compose up` with the files of the present start, and without a download or a build.
-    pub(super) fn compose_up(&self, model: &Model) -> Command {
+    pub(super) fn compose_up(&self, model: &Model, socket: Option<&Path>) -> Command {
         let derived = self.record.path(Fact::Override);
-        let mut command = self.engine.compose_with(self.record.has(Fact::Override).then_some(&derived));
+        let mut command = self.engine.compose_through(socket, self.record.has(Fact::Override).then_some(&derived));
         command.args(["up", "--no-build"]);
         // Podman has this in the override file.
         if model.may_pull && !self.engine.is_podman() {
@@ -127,18 +128,20 @@ impl Stack {
         let run = |command: &mut Command| self.engine.compose(command.args(options), &model.values(), None);
         if self.engine.is_podman() {
             self.record.write(Fact::Override, &derived::podman_override(model, images, &host_names))?;
-            return run(&mut self.compose_up(model));
+            return run(&mut self.compose_up(model, None));
         }
         if images.is_empty() {
             self.record.remove(Fact::Override)?;
         } else {
             self.record.write(Fact::Override, &derived::with_images(model, images))?;
         }
-        let Some(engine) = self.engine.socket(after(QUERY_TIMEOUT)) else { return run(&mut self.compose_up(model)) };
+        let Some(engine) = self.engine.socket(after(QUERY_TIMEOUT)) else {
+            return run(&mut self.compose_up(model, None));
+        };
         // The path of a socket is limited to 107 bytes, and this one must not depend on the stack's.
         let socket =
             hastmon_part::names::run_directory().join(format!("hastmon/compose-{}.sock", rustix::thread::gettid()));
-        let relayed = || run(self.compose_up(model).env("DOCKER_HOST", format!("unix://{}", socket.display())));
+        let relayed = || run(&mut self.compose_up(model, Some(&socket)));
         relay::serve(&socket, &engine, host_names, relayed)
             .map_err(|error| format!("cannot use {}: {error}", socket.display()))?
     }

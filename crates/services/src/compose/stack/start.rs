@@ -136,7 +136,7 @@ impl Stack {
             // Podman knows the order itself, and podman-compose would try to create everything again.
             return self.while_starting(|| self.engine.run(&["start"], &ids(due.iter().copied()), None)).map(drop);
         }
-        let mut command = self.compose_up(model);
+        let mut command = self.compose_up(model, None);
         command.args(["--detach", "--no-recreate"]);
         if !model.services.iter().all(|service| due.iter().any(|container| container.service == service.name)) {
             command.arg("--no-deps").args(due.iter().map(|container| &container.service));
