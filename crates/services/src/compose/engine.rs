@@ -244,6 +244,11 @@ impl Engine {
         Ok(self.inspect(&ids, until)?.into_iter().find(|container| !container.directory.is_empty()))
     }
 
+    /// The running containers that Compose has created, of any project.
+    pub(super) fn of_all_projects(&self, until: Option<Duration>) -> Result<Vec<Container>, String> {
+        self.inspect(&self.list(&["-q", &format!("--filter=label={DIRECTORY_LABEL}")], until)?, until)
+    }
+
     fn ids(&self, until: Option<Duration>) -> Result<Vec<String>, String> {
         let mut ids = Vec::new();
         for filter in self.filters() {

@@ -2,9 +2,11 @@
 //! or other files, the stack would come up on new, empty volumes. The same goes for `~` and the variables of a shell.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
-use super::model::{Definition, Model, unescaped};
+use super::model::{Definition, Model, Service, unescaped};
 use crate::container::Container;
+use crate::images::Image;
 
 /// The end of each message about a container that its file does not describe.
 const REMEDY: &str = "Correct the file or .env, or run compose up -d as root if they are right";
@@ -35,6 +37,32 @@ pub(super) fn difference(container: &Container, model: &Model, files: &str, env:
             .or_else(|| other_variable(container, definition));
         found.map(|what| format!("container {} {what}. {REMEDY}", container.name))
     }
+}
+
+/// The refusal of a stack without containers that runs under another path, as those of a panel in a container do. hastmon
+/// would start it a second time, on empty volumes. `others` are the running containers of all projects.
+pub(super) fn twin(others: &[Container], model: &Model, directory: &Path) -> Option<String> {
+    let is_twin = |container: &&Container| {
+        let files = container.config_files.split(',').filter(|file| !file.is_empty());
+        // The labels of a different stack name its own files, unless those are in a panel too.
+        let mut present = files.filter_map(|file| Path::new(&container.directory).join(file).canonicalize().ok());
+        let has_own_files =
+            present.next().is_some_and(|file| !directory.canonicalize().is_ok_and(|own| file.starts_with(own)));
+        let is_like = |service: &Service| {
+            // An image that Compose builds is named after the project.
+            let built = format!("{}-{}", container.project, service.name);
+            service.name == container.service
+                && [&service.image, &built].iter().any(|name| Image::is_same_name(name, &container.image_name))
+        };
+        !has_own_files && !container.is_one_off && model.services.iter().any(is_like)
+    };
+    let Container { name, project, directory: seen_as, .. } = others.iter().find(is_twin)?;
+    Some(format!(
+        "container {name} seems to be of this stack, but was started from {seen_as} as the project {project}, and hastmon \
+         would start a second one with empty volumes. Add COMPOSE_PROJECT_NAME={project} and its other variables to .env, \
+         check that relative paths lead to its data, and run in {}: compose up -d --force-recreate",
+        directory.display()
+    ))
 }
 
 /// A mount that the container would lose at its next start, which leaves the data behind.
@@ -101,7 +129,7 @@ fn file_names(list: &str) -> impl Iterator<Item = &str> {
 mod tests {
     use serde_json::json;
 
-    use super::super::model::{Project, Service};
+    use super::super::model::Project;
     use super::*;
 
     #[test]
@@ -159,6 +187,29 @@ mod tests {
             let container = Container { project, service, config_files, env_files, ..Container::default() };
             let found = difference(&container, &model, "compose.yaml:compose.yml", env).unwrap_or_default();
             assert!(found.contains(remedy) && found.is_empty() == remedy.is_empty(), "{labels:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn stack_that_a_panel_runs_under_another_path_is_not_started_again() {
+        let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [own_file, other_file] = [&own, &other].map(|it| it.path().join("compose.yaml").display().to_string());
+        [&own_file, &other_file].iter().for_each(|file| std::fs::write(file, "").unwrap());
+        let services = vec![Service { name: "web".into(), image: "shop".into(), ..Service::default() }];
+        let model = Model { services, ..Model::default() };
+        for (labels, is_twin) in [
+            (["/data/compose/1/compose.yaml", "web", "shop:latest"], true),
+            (["/data/compose/1/compose.yaml", "web", "notes-web"], true),
+            ([&own_file, "web", "shop"], true),
+            ([&other_file, "web", "shop"], false),
+            (["/data/compose/1/compose.yaml", "web", "wiki"], false),
+            (["/data/compose/1/compose.yaml", "db", "shop"], false),
+        ] {
+            let [config_files, service, image_name] = labels.map(String::from);
+            let container =
+                Container { project: "notes".into(), config_files, service, image_name, ..Container::default() };
+            let refusal = twin(&[container], &model, own.path()).unwrap_or_default();
+            assert_eq!(refusal.contains("COMPOSE_PROJECT_NAME=notes"), is_twin, "{labels:?}");
         }
     }
 }

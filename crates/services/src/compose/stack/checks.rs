@@ -191,6 +191,10 @@ impl Stack {
 
     /// Checks that hastmon would start the same stack that it is about to take over.
     fn check_origin(&self, containers: &[Container], model: &Model) -> Result<(), String> {
+        if !containers.iter().any(Container::is_alive) {
+            let others = self.engine.of_all_projects(after(QUERY_TIMEOUT))?;
+            return origin::twin(&others, model, self.engine.directory()).map_or(Ok(()), Err);
+        }
         let env = self.engine.env_text();
         let own = format!("{}:{}", self.engine.files(), self.record.path(Fact::Override).display());
         let mut running = containers.iter().filter(|it| it.is_alive() && !it.is_one_off);
