@@ -31,7 +31,10 @@ impl Image {
         // Engines differ in whether they show an empty value.
         let settings = settings.filter(|value| !matches!(value.to_string().as_str(), "null" | "\"\"" | "{}"));
         let id = image.get("Id").and_then(Value::as_str).unwrap_or_default().to_owned();
-        Self { id, version: digest(content), settings: digest(settings) }
+        // The containerd store describes nothing of an image whose layers it lacks. Two such images are not the same.
+        let version =
+            if content.clone().next().is_some() { digest(content) } else { digest(image.get("Id").into_iter()) };
+        Self { id, version, settings: digest(settings) }
     }
 
     /// Whether containers of both images are equal.
@@ -78,5 +81,12 @@ mod tests {
         assert!(of("").is_like(&of(r#", "User": "", "Labels": null, "Volumes": {}"#)));
         let other = of(r#", "User": "app""#);
         assert!(other.version == of("").version && !other.is_like(&of("")));
+    }
+
+    #[test]
+    fn images_without_a_description_have_different_versions() {
+        let all =
+            Image::parse_all(r#"[{"Id": "sha256:1", "RootFS": {}, "Config": null}, {"Id": "sha256:2"}]"#).unwrap();
+        assert_ne!(all[0].version, all[1].version);
     }
 }

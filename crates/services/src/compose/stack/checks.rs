@@ -56,7 +56,8 @@ impl Stack {
         if is_new { self.check_images(&containers, services) } else { Ok(()) }
     }
 
-    /// hastmon keeps only an image that the engine still has under its name.
+    /// hastmon keeps only an image that the engine still has under its name. The containerd store drops an image at each
+    /// build, and a plain `compose up` keeps its container if the content is the same.
     fn check_images(&self, containers: &[Container], services: &[Service]) -> Result<(), String> {
         for Container { name, service, image_id, .. } in containers.iter().filter(|it| it.is_alive() && !it.is_one_off)
         {
@@ -64,7 +65,7 @@ impl Stack {
             if self.engine.client().find(image)?.is_none_or(|named| named.id != *image_id) {
                 return Err(format!(
                     "container {name} runs another image than the Compose file names now, so a move would change its version. \
-                     Correct the file or .env, or run compose up -d as root if they are right"
+                     Correct the file or .env, or if they are right, run as root: compose up -d --force-recreate {service}"
                 ));
             }
         }
