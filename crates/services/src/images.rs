@@ -7,7 +7,7 @@
 //!
 //! - `keeper`: the helper that does this on each data node; `goal`: its messages; `decide`: its decisions
 //! - `survey`: what the parts tell the helper; `plan`: what the helper tells their next start
-//! - `client`, `catalog`, `image`: an engine; `kept`: hastmon's images in it; `store`: their copies on disk
+//! - `client`, `catalog`, `image`: an engine; `kept`: hastmon's images in it; `store`, `layers`: their copies on disk
 //! - `peers`, `transfer`: send them; `rehearsal`: keeps a rehearsal and a start apart
 
 mod catalog;
@@ -19,6 +19,7 @@ mod golden_tests;
 mod image;
 mod keeper;
 mod kept;
+mod layers;
 mod peers;
 mod plan;
 pub mod rehearsal;

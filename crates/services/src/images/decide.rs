@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     fn image(version: &str) -> Image {
-        Image { id: format!("id{version}"), version: version.into(), settings: String::new() }
+        Image { id: format!("id{version}"), version: version.into(), settings: String::new(), layers: Vec::new() }
     }
 
     /// Version 2 is recorded.

@@ -17,6 +17,8 @@ pub struct Image {
     pub version: String,
     /// A digest of the properties that are no part of the version.
     pub settings: String,
+    /// The digests of its unpacked layers.
+    pub layers: Vec<String>,
 }
 
 impl Image {
@@ -34,7 +36,9 @@ impl Image {
         // The containerd store describes nothing of an image whose layers it lacks. Two such images are not the same.
         let version =
             if content.clone().next().is_some() { digest(content) } else { digest(image.get("Id").into_iter()) };
-        Self { id, version, settings: digest(settings) }
+        let layers = image.pointer("/RootFS/Layers").and_then(Value::as_array).into_iter().flatten();
+        let layers = layers.filter_map(Value::as_str).map(str::to_owned).collect();
+        Self { id, version, settings: digest(settings), layers }
     }
 
     /// Whether containers of both images are equal.

@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::client::Client;
 use super::image::Image;
+use super::layers;
 use super::store::{Archive, Store};
 
 /// With this registry in its name, no engine asks the network for an image that it lacks.
@@ -64,27 +65,46 @@ impl Kept {
     /// Gives the engine the image from the store. `None` if the store lacks it.
     pub(super) fn load(&self, client: &Client, version: &str) -> Result<Option<Image>, String> {
         let Some(archive) = self.store.archive(version) else { return Ok(None) };
+        self.load_archive(client, version, &archive).map(Some)
+    }
+
+    fn load_archive(&self, client: &Client, version: &str, archive: &Archive) -> Result<Image, String> {
         let mut command = client.command(&["image", "load", "--quiet"]);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-        finish(child, |child| self.store.pack(&archive, child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?))
+        finish(child, |child| self.store.pack(archive, child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?))
             .map_err(|why| format!("{} cannot load the image {}: {why}", client.name, self.name(version)))?;
         match client.find(&self.name(version))? {
-            Some(image) if image.version == version => Ok(Some(image)),
+            Some(image) if image.version == version => Ok(image),
             _ => Err(format!("{} has loaded another image than {}", client.name, self.name(version))),
         }
     }
 
-    /// Copies an image that has hastmon's name into the store.
+    /// Copies an image that has hastmon's name into the store. It counts as kept only with all its layers.
     pub(super) fn save(&self, client: &Client, image: &Image) -> Result<(), String> {
-        let mut command = client.command(&["image", "save", &self.name(&image.version)]);
+        let name = self.name(&image.version);
+        let mut archive = self.export(client, &name)?;
+        if !self.store.is_whole(&archive) {
+            let supplement = layers::supplement(&self.store, &archive, &name, &image.layers);
+            if let Some(supplement) = supplement.map_err(|error| error.to_string())? {
+                self.load_archive(client, &image.version, &supplement)?;
+                archive = self.export(client, &name)?;
+            }
+        }
+        if !self.store.is_whole(&archive) {
+            return Err(format!("{} leaves layers out. Pull it again with Docker 29.9 or later", client.name));
+        }
+        let archive = Archive { settings: image.settings.clone(), ..archive };
+        self.store.add(&image.version, &archive).map_err(|error| error.to_string())
+    }
+
+    fn export(&self, client: &Client, name: &str) -> Result<Archive, String> {
+        let mut command = client.command(&["image", "save", name]);
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let archive = finish(child, |child| {
+        finish(child, |child| {
             let mut output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
             let archive = self.store.unpack(&mut output)?;
             io::copy(&mut output, &mut io::sink()).map(|_| archive)
-        })?;
-        let archive = Archive { settings: image.settings.clone(), ..archive };
-        self.store.add(&image.version, &archive).map_err(|error| error.to_string())
+        })
     }
 
     /// Removes hastmon's names of all other versions from an engine with this [list](Client::list).

@@ -11,12 +11,15 @@ use std::path::{Path, PathBuf};
 
 use hastmon_config::hex;
 use hastmon_sys::files::{self, Replace, replace_file};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The store leaves a tenth of its file system free, or this much on a large one. Votes and volumes share that space.
 const MAX_RESERVE: u64 = 4 << 30;
 const BUFFER_SIZE: usize = 256 << 10;
+/// The limit of a manifest or a configuration in an archive. Registries accept no larger manifest.
+const MAX_JSON_SIZE: u64 = 4 << 20;
 
 /// The files of one image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +29,27 @@ pub(super) struct Archive {
     pub(super) files: Vec<(String, Blob)>,
     /// Symbolic links, each with its target.
     pub(super) links: Vec<(String, String)>,
+}
+
+impl Archive {
+    /// The file with this name, or the one to which a link with this name leads.
+    pub(super) fn file(&self, name: &str) -> Option<&Blob> {
+        let name = match self.links.iter().find(|(link, _)| link == name) {
+            // Each link is in a folder at the top.
+            Some((_, target)) => target.trim_start_matches("../"),
+            None => name,
+        };
+        self.files.iter().find(|(own, _)| own == name).map(|(_, blob)| blob)
+    }
+}
+
+/// The names of the files that an image needs, as the manifest.json of its archive lists them.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Contents {
+    pub(super) config: String,
+    /// An image that has only settings has none.
+    pub(super) layers: Option<Vec<String>>,
 }
 
 /// The content of a file.
@@ -78,9 +102,39 @@ impl Store {
         serde_json::from_slice(&files::read(&self.archive_path(version).ok()?).ok()?).ok()
     }
 
-    /// `None` unless the store has all files of this version.
+    /// `None` unless the store has all files and all layers of this version.
     pub(super) fn archive(&self, version: &str) -> Option<Archive> {
-        self.listed(version).filter(|archive| archive.files.iter().all(|(_, blob)| self.has_blob(blob)))
+        self.listed(version)
+            .filter(|archive| archive.files.iter().all(|(_, blob)| self.has_blob(blob)) && self.is_whole(archive))
+    }
+
+    /// The archives of all versions.
+    pub(super) fn archives(&self) -> impl Iterator<Item = Archive> {
+        entries(&self.0).filter_map(|(version, _)| self.archive(&version))
+    }
+
+    /// Reads a small file of JSON.
+    pub(super) fn json<T: DeserializeOwned>(&self, blob: &Blob) -> Option<T> {
+        if blob.size > MAX_JSON_SIZE {
+            return None;
+        }
+        let mut text = Vec::new();
+        self.read_blob(blob, |content| content.read_to_end(&mut text).map(drop)).ok()?;
+        serde_json::from_slice(&text).ok()
+    }
+
+    pub(super) fn contents(&self, archive: &Archive) -> Option<Contents> {
+        self.json::<Vec<Contents>>(archive.file("manifest.json")?)?.pop()
+    }
+
+    /// Whether the archive has each file that it lists. An engine may leave layers out, and still report success.
+    pub(super) fn is_whole(&self, archive: &Archive) -> bool {
+        match self.contents(archive) {
+            Some(Contents { config, layers }) => {
+                layers.iter().flatten().chain([&config]).all(|name| archive.file(name).is_some())
+            }
+            None => archive.file("manifest.json").or(archive.file("index.json")).is_none(),
+        }
     }
 
     /// Records a version whose files are in the store.
