@@ -57,6 +57,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "standby-shutdown", suits: has_witness_too, play: shut_the_standby_down },
     Recovery { name: "old-release", suits: has_witness_too, play: old_release::boot_the_standby },
     Recovery { name: "mixed-releases", suits: has_witness_too, play: old_release::fail_over_between_releases },
+    Recovery { name: "vetoed-standby", suits: has_witness_too, play: old_release::veto_between_releases },
     Recovery { name: "replaced-host", suits: has_usual_servers, play: return_a_replaced_host },
     Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
     Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
