@@ -207,6 +207,8 @@ pub struct CopyDetail {
     pub findings: Vec<FailedCheck>,
     /// Some checks have no result yet.
     pub is_pending: bool,
+    /// See [`Report::veto`].
+    pub veto: Option<hastmon_replica::Veto>,
     /// See [`Report::is_held`].
     pub is_held: bool,
 }

@@ -191,9 +191,11 @@ pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Finding>, Str
     ))?;
     let warning = |[name, status, drop]: [String; 3]| {
         let (problem, advice) = match status.as_str() {
-            "lost" => ("is invalid, perhaps because the disk was nearly full", "Drop it:"),
-            "unreserved" => ("is about to lose WAL", "Start its consumer, make room for WAL, or drop it:"),
-            _ => ("holds more WAL than max_wal_size", "Start its consumer, or drop it:"),
+            "lost" => ("is invalid, perhaps because the disk was nearly full", "Drop it on that server:"),
+            "unreserved" => {
+                ("is about to lose WAL", "Start its consumer, make room for WAL, or drop it on that server:")
+            }
+            _ => ("holds more WAL than max_wal_size", "Start its consumer, or drop it on that server:"),
         };
         Finding::of_copy(Topic::Slot, "a replication slot is neglected")
             .because(format!("the replication slot {name} {problem}"))

@@ -26,7 +26,7 @@ pub(super) fn veto(info: &Info, primary: (u64, u64)) -> Option<Veto> {
         (limits(info), info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict")));
     let evicts_earlier = |own: u64, theirs: u64| own < theirs && used >= own / 10 * NEARLY_FULL_TENTHS;
     (evicts_earlier(own.0, primary.0) || evicts_earlier(own.1, primary.1)).then(|| {
-        let repair = "Give it the primary's maxmemory and maxmemory-policy, with CONFIG SET and in its file";
+        let repair = "Give it the primary's maxmemory and maxmemory-policy, with CONFIG SET and in its file. That also works while the primary is lost";
         Veto::wrong_results("it would evict keys that the primary keeps", repair)
     })
 }

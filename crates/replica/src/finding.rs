@@ -42,6 +42,8 @@ pub enum Relation {
     Effect,
     /// A part of the running resource reports it.
     OfPart,
+    /// A warning about a standby that stops no move. It explains nothing else, and is shown last.
+    Minor,
     /// Any other finding.
     #[default]
     #[serde(other)]

@@ -122,23 +122,40 @@ impl Veto {
             .with(self.remedies(resource, node))
     }
 
-    /// The reason and the ways out in one line, for a sentence that has named the node.
+    /// The reason and the repair in one line, for a sentence that has named the node.
+    pub fn describe(&self) -> Message {
+        with_remedies(self.reason(), self.repair().as_slice())
+    }
+
+    /// The same with the orders.
     pub fn explain(&self, resource: &str, node: &str) -> Message {
+        with_remedies(self.reason(), &self.remedies(resource, node))
+    }
+
+    fn reason(&self) -> Message {
         let head = match self.hazard {
             Hazard::OtherImage => "it has another image: ",
             Hazard::OtherSorting => "it sorts text differently: ",
             Hazard::WrongResults | Hazard::Unknown => "",
         };
-        with_remedies(public!("{head}{}", self.why), &self.remedies(resource, node))
+        public!("{head}{}", self.why)
+    }
+
+    fn repair(&self) -> Option<Remedy> {
+        (!self.repair.is_empty()).then(|| Remedy::advice(Message::public(&self.repair)))
     }
 
     fn remedies(&self, resource: &str, node: &str) -> Vec<Remedy> {
-        let mut remedies = Vec::new();
-        if !self.repair.is_empty() {
-            remedies.push(Remedy::advice(Message::public(&self.repair)));
-        }
+        let mut remedies = Vec::from_iter(self.repair());
         if self.order == Order::Takeover {
-            remedies.push(Remedy::on("Only if the primary is lost", node, format!("hastmonctl takeover {resource}")));
+            if remedies.is_empty() {
+                remedies.push(Remedy::advice(public!("Remove that cause on {node}")));
+            }
+            remedies.push(Remedy::on(
+                "Or if the primary is lost, and you accept that harm",
+                node,
+                format!("hastmonctl takeover {resource}"),
+            ));
             return remedies;
         }
         let switchover = format!("hastmonctl switchover {resource} {node}");

@@ -111,7 +111,7 @@ pub fn sorted(findings: impl IntoIterator<Item = Cause>) -> Vec<Cause> {
             None => distinct.push(finding),
         }
     }
-    distinct.sort_by_key(|finding| Reverse(finding.problem.level));
+    distinct.sort_by_key(|finding| (Reverse(finding.problem.level), finding.relation == Relation::Minor));
     distinct
 }
 
@@ -121,7 +121,7 @@ fn explanation_of(findings: &[Cause], index: usize) -> Option<usize> {
     let effect = &findings.get(index).filter(|finding| finding.relation == Relation::Effect)?.problem;
     let explains = |other: &usize| {
         findings.get(*other).is_some_and(|Cause { problem, relation, .. }| {
-            *relation != Relation::Effect
+            !matches!(relation, Relation::Effect | Relation::Minor)
                 && problem.level >= effect.level
                 && effect.resources.iter().all(|name| problem.resources.contains(name))
         })
@@ -252,5 +252,17 @@ pub(super) mod tests {
     #[test]
     fn missing_vote_is_its_own_cause_if_all_nodes_are_heard() {
         assert_eq!(shown([finding(Warning, Relation::Absence, "db", "2 votes")], &[]), ["db: 2 votes []"]);
+    }
+
+    #[test]
+    fn warning_that_stops_no_move_comes_last_and_explains_nothing() {
+        let minor = finding(Warning, Relation::Minor, "db", "settings");
+        let findings =
+            sorted([minor, finding(Warning, Effect, "db", "no takeover"), finding(Warning, Other, "web", "failed")]);
+        let causes = group(&findings, &Absence::default());
+        assert_eq!(
+            Vec::from_iter(causes.iter().map(|it| it.problem.text.as_str())),
+            ["no takeover", "failed", "settings"]
+        );
     }
 }

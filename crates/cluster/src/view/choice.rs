@@ -218,7 +218,8 @@ impl<'a> Choices<'a> {
             Some(_) => "; its files are out of date",
             None => "",
         };
-        Some(format!("{resource} then loses {writes}{files}"))
+        let harm = own.veto.as_ref().map(|veto| format!("; besides, {}", veto.why)).unwrap_or_default();
+        Some(format!("{resource} then loses {writes}{files}{harm}"))
     }
 
     /// A time to the minute, so that it stays the same from one view to the next.

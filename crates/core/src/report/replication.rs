@@ -136,6 +136,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             size: report.and_then(|report| report.size),
             progress: report.and_then(|report| report.progress),
             findings: report.map(findings).unwrap_or_default(),
+            veto: report.and_then(|report| report.veto.clone()),
             is_held: report.is_some_and(|report| report.is_held),
             is_pending: report.is_some_and(|report| report.audit.is_pending),
             lag: status.and_then(|status| status.lag).filter(|lag| *lag == 0 || !program.counts_transactions()),
@@ -181,6 +182,10 @@ fn add_takeover(
         }
         Some(_) if primary.is_none() => detail.force_warning += " The last changes of files may be missing too.",
         _ => {}
+    }
+    if let Some(veto) = supervisor.veto(now).filter(|veto| veto.bars(false)) {
+        detail.force_warning +=
+            &format!(" A takeover also does HARM that {me} would avoid by itself: {}.", veto.describe());
     }
     if primary.is_some() && !own.is_disputed {
         return;

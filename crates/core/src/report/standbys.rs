@@ -77,7 +77,8 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
             Some(Node { role: Role::Primary | Role::Witness, .. }) => return None,
             Some(node) => causes(now, supervisor, node, &nodes),
         };
-        let allows_moves = nodes.iter().any(|node| node.name == name && allows_moves(node, &causes));
+        let allows_moves =
+            nodes.iter().any(|node| node.name == name && !causes.iter().any(|(cause, _)| stops_moves(node, *cause)));
         Some(Verdict { node: name.clone(), causes, allows_moves })
     };
     settings
@@ -88,15 +89,16 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
         .collect()
 }
 
-/// Whether these causes leave failovers and planned moves to the standby as they are.
-fn allows_moves(node: &Node<'_>, causes: &[(Cause, Message)]) -> bool {
-    causes.iter().all(|(cause, _)| match cause {
-        Cause::Unreachable | Cause::Takeover | Cause::Replication | Cause::Sorting | Cause::Route => false,
-        Cause::Space => !node.copy.and_then(|copy| copy.disk).is_some_and(DiskFault::is_failure),
-        Cause::Replay => node.copy.is_some_and(|copy| copy.backlog.is_none() && copy.state == CopyState::Streaming),
-        // Another version of an image is a veto, and so a reason not to take over.
-        Cause::Image | Cause::Port | Cause::Settings | Cause::Clients | Cause::SlowVoter | Cause::Unknown => true,
-    })
+/// Whether this cause stops a failover or a planned move to the standby.
+fn stops_moves(node: &Node<'_>, cause: Cause) -> bool {
+    match cause {
+        Cause::Unreachable | Cause::Takeover | Cause::Replication | Cause::Sorting | Cause::Route => true,
+        Cause::Space => node.copy.and_then(|copy| copy.disk).is_some_and(DiskFault::is_failure),
+        Cause::Replay => node.copy.is_some_and(|copy| copy.backlog.is_some() || copy.state != CopyState::Streaming),
+        Cause::Port => node.copy.is_some_and(|copy| copy.state != CopyState::Streaming),
+        Cause::Image => node.readiness.takeover.is_some(),
+        Cause::Settings | Cause::Clients | Cause::SlowVoter | Cause::Unknown => false,
+    }
 }
 
 /// The veto that the standby or its copy reports, or else the one that a comparison with the primary shows.
@@ -130,7 +132,7 @@ fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
         if let Some(veto) = veto_against(node, nodes).filter(|veto| veto.hazard == Hazard::OtherSorting) {
-            causes.push((Cause::Sorting, veto.explain(resource, node.name)));
+            causes.push((Cause::Sorting, veto.describe()));
         }
         if let Some((name, why)) = primary.and_then(|(name, theirs)| Some((name, theirs.audit.error.as_ref()?))) {
             let head = public!("its settings cannot be compared, because a test session on {name} fails: ");
@@ -275,7 +277,12 @@ fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
                 (None, _) => "it does not receive the files",
             })
         }
-        Cause::Image => "it lacks the primary's container images".into(),
+        Cause::Image => match node.zip(primary) {
+            Some((node, primary)) if primary.readiness.images.iter().all(|it| node.readiness.images.contains(it)) => {
+                "it has not rehearsed a start yet".into()
+            }
+            _ => "it lacks the primary's container images".into(),
+        },
         Cause::Settings => "its server's settings differ from the primary's".into(),
         Cause::Sorting => "its server may sort differently from the primary's".into(),
         Cause::Clients => copy
@@ -317,24 +324,32 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
             Cause::Replication => !has_failed && !has_lost_source,
             _ => true,
         });
-        for (index, (cause, text)) in new.enumerate() {
-            let relation = match cause {
-                Cause::Unreachable => Relation::Absence,
-                Cause::Port => Relation::ClosedPort,
-                Cause::Replication if index > 0 => Relation::Effect,
-                _ => Relation::Other,
-            };
-            let finding = Finding::new(name_of(*cause), false, verdict.summary()).because(text.clone());
-            problems.push(Finding { relation, gist: describe_briefly(*cause, node, &nodes), ..finding });
-        }
+        let standby = nodes.iter().find(|of| of.name == node);
         // Without a primary, the veto is a reason for the outage.
-        if let Some(standby) = nodes.iter().find(|of| of.name == node)
+        if let Some(standby) = standby
             && let Some(veto) = veto_against(standby, &nodes)
             && detail.runs_on.is_some()
             && detail.pause.is_none()
         {
             let has_cause = veto.hazard == Hazard::OtherImage && causes.iter().any(|(cause, _)| *cause == Cause::Image);
             problems.push(veto.finding(&supervisor.settings().name, node, false).related(Relation::Effect, has_cause));
+        }
+        for (index, (cause, text)) in new.enumerate() {
+            let is_minor = standby.is_some_and(|standby| !stops_moves(standby, *cause));
+            let summary = if is_minor && !verdict.allows_moves {
+                public!("{node} also has a warning")
+            } else {
+                verdict.summary()
+            };
+            let relation = match cause {
+                Cause::Unreachable => Relation::Absence,
+                Cause::Port => Relation::ClosedPort,
+                Cause::Replication if index > 0 => Relation::Effect,
+                _ if is_minor => Relation::Minor,
+                _ => Relation::Other,
+            };
+            let finding = Finding::new(name_of(*cause), false, summary).because(text.clone());
+            problems.push(Finding { relation, gist: describe_briefly(*cause, node, &nodes), ..finding });
         }
     }
     for primary in nodes.iter().filter(|node| node.role == Role::Primary) {

@@ -309,6 +309,7 @@ fn with_copies(list: List, prefix: &str, i: usize, copies: &[CopyDetail]) -> Lis
         let list = warnings::append(list, &name("detail"), copy.detail.as_ref(), &copy.warnings);
         with_kept(with_findings(list, &name("audit"), &copy.findings), &name("kept"), &copy.kept)
             .with_flag(&name("pending"), copy.is_pending)
+            .with_some(copy.veto.as_ref(), |list, veto| vetoes::append(list, &name("veto"), veto))
             .with_flag(&name("held"), copy.is_held)
             .with_str(&name("on"), &copy.node)
             .with_flag(&name("replica_only"), copy.is_replica_only)
@@ -346,6 +347,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             progress: fields.u64s(&name("progress")).and_then(Progress::from_numbers),
             findings: findings(fields, &name("audit")),
             is_pending: fields.flag(&name("pending")),
+            veto: vetoes::decode(fields, &name("veto")),
             is_held: fields.flag(&name("held")),
             lag: fields.u64(&name("lag")),
             lag_transactions: fields.u64(&name("lag_transactions")),

@@ -489,7 +489,7 @@ fn warning_advises_recovery_until_that_has_done_all_it_can() {
     assert!(message.contains("replica discard app") && !message.contains("--replace"), "{message}");
     pair.copies[A] = None;
     pair.boot(A);
-    pair.says(A, "then delete them: hastmonctl replica discard app");
+    pair.says(A, "then delete them. For that, run on a: hastmonctl replica discard app");
     assert!(!format!("{:?}", pair.reports[A].warnings).contains("replica recover"));
     sh("echo 4 >stray; mv stray a");
     pair.says(A, "replica recover app");

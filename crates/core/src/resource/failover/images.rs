@@ -222,6 +222,8 @@ mod tests {
         );
         net.wait(s(10));
         assert!(!is_ready(&net));
+        let headline = net.detail(A, RESOURCE).findings[0].headline();
+        assert_eq!(headline, "b can take over, with a warning: it has not rehearsed a start yet");
         net.kill(A);
         net.until(s(10), |net| net.runs(B, RESOURCE));
     }

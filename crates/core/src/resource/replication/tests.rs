@@ -262,6 +262,8 @@ fn veto_is_reported_once_and_yields_only_to_its_order() {
         assert_eq!(cluster.primary(), after_failure, "{veto:?}");
         let is_reported = cluster.net.detail(B, RESOURCE).findings.contains(&veto.finding(RESOURCE, "b", true));
         assert_eq!(is_reported, after_failure.is_none(), "{veto:?}");
+        let question = cluster.net.detail(B, RESOURCE).replication.unwrap().force_warning;
+        assert_eq!(question.contains(&format!("itself: {}", veto.describe())), after_failure.is_none(), "{question}");
     }
 }
 

@@ -245,16 +245,16 @@ impl Driver {
         let (noun, size) = (if files == 1 { "file" } else { "files" }, human_bytes(bytes));
         let recover = |purpose| Some(Remedy::on(purpose, node, format!("hastmonctl replica recover {resource}")));
         let (recover, discard) = match store.record.is_recovered {
-            true => (None, "They could not be brought back. Copy what you need, then delete them:"),
+            true => (None, "They could not be brought back. Copy what you need, then delete them. For that"),
             false if store.has_only_conflicts => {
-                (recover("The primary has other versions. To see if you can go back"), "Or delete them:")
+                (recover("The primary has other versions. To see if you can go back"), "Or to delete them")
             }
-            false => (recover("To bring them back, which may damage a store"), "Or delete them:"),
+            false => (recover("To bring them back, which may damage a store"), "Or to delete them"),
         };
         let text =
             format!("files were set aside ({files} {noun}, {size}), and may be the only copies. They are in {place}");
         let warning = Finding::of_copy(Topic::SetAside, "files that the primary lacks were set aside").because(text);
-        Some(warning.with(recover).advise(discard, Some(format!("hastmonctl replica discard {resource}"))))
+        Some(warning.with(recover).with([Remedy::on(discard, node, format!("hastmonctl replica discard {resource}"))]))
     }
 
     /// Adds the problems that need an operator, but do not stop the copy.
@@ -321,7 +321,7 @@ impl Driver {
             );
             let discard = format!("hastmonctl replica discard {resource}");
             let warning = Finding::of_copy(Topic::SetAside, "a database was set aside").about("database").because(text);
-            report.warn([warning.advise("To see how to query it, and to delete it, run:", Some(discard))]);
+            report.warn([warning.with([Remedy::on("To see how to query it, and to delete it", node, discard)])]);
         }
     }
 }
