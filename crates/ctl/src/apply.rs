@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hastmon_cluster::call::{CallError, checked, json_of};
-use hastmon_cluster::rollout::apply::{Apply, Trial};
+use hastmon_cluster::rollout::sequence::{Apply, Trial};
 use hastmon_cluster::rollout::{Standings, plan, replacement_faults};
 use hastmon_cluster::verdict::of_added;
 use hastmon_core::config::Config;

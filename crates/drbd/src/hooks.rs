@@ -12,8 +12,8 @@ use hastmon_sys::systemctl;
 
 use super::definition::{Definition, DrbdLine};
 use super::device::Metadata;
-use super::frozen;
 use super::kernel::{self, Disk, Entry, tool};
+use super::kill_frozen;
 use super::notes::{Note, Notes, Stage};
 
 /// The time between two looks at DRBD and at the helper's note. It adds to a failover.
@@ -127,7 +127,7 @@ impl Part for Drbd {
     }
 
     fn warning(&self) -> Option<String> {
-        if let Some(server) = frozen::kernel_server() {
+        if let Some(server) = kill_frozen::kernel_server() {
             return Some(format!(
                 "this host runs {server} in its kernel, so it needs a reboot whenever it is cut off as the primary"
             ));
@@ -165,7 +165,7 @@ impl Part for Drbd {
         while let Some((minor, _)) = self.primary()? {
             let Err(why) = kernel::set("secondary", minor, &[]) else { break };
             if now() + RETRY_INTERVAL * 2 >= deadline {
-                let users: Vec<String> = frozen::users(minor).into_iter().map(|(_, name)| name).collect();
+                let users: Vec<String> = kill_frozen::users(minor).into_iter().map(|(_, name)| name).collect();
                 let busy = format!("/dev/drbd{minor} is still used by process {}", users.join(", "));
                 return Err(if users.is_empty() { why } else { busy });
             }
@@ -180,7 +180,7 @@ impl Part for Drbd {
 
     fn unblock(&self) -> Result<(), String> {
         match self.primary()? {
-            Some((minor, entry)) if entry.state.is_frozen => frozen::release(&self.notes, minor),
+            Some((minor, entry)) if entry.state.is_frozen => kill_frozen::release(&self.notes, minor),
             _ => Ok(()),
         }
     }

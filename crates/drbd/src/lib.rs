@@ -6,7 +6,7 @@
 //! A *generation* is a random ID of the data. A copy takes a new one when it begins to write alone.
 //!
 //! `decide` and `record` are the pure decisions, `replica` observes and acts for them, and `hooks` promotes and demotes.
-//! `frozen` ends a primary that cannot be thawed. `kernel`, `definition` and `device` talk to DRBD and the disk.
+//! `kill_frozen` ends a primary that cannot be thawed. `kernel`, `definition` and `device` talk to DRBD and the disk.
 //! `addresses` finds the two ends of a connection, and `notes` passes facts between hastmon's processes. `plugin` is the
 //! interface to the rest of hastmon.
 
@@ -19,11 +19,11 @@ mod definition;
 #[cfg(target_os = "linux")]
 mod device;
 #[cfg(target_os = "linux")]
-mod frozen;
-#[cfg(target_os = "linux")]
 mod hooks;
 #[cfg(target_os = "linux")]
 mod kernel;
+#[cfg(target_os = "linux")]
+mod kill_frozen;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod model_tests;

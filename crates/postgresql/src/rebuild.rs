@@ -8,7 +8,7 @@ mod job;
 mod mark;
 #[cfg(test)]
 mod model_tests;
-mod plan;
+mod room;
 mod steps;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
@@ -32,7 +32,7 @@ pub(super) use self::contents::{Contents, is_own};
 pub(super) use self::created::Created;
 use self::job::{Job, Order};
 pub(super) use self::mark::Mark;
-pub(super) use self::plan::Plan;
+pub(super) use self::room::Plan;
 use self::steps::Stage;
 use self::tree::Cancel;
 pub(super) use self::tree::create_directory;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hastmon_cluster::call::{CallError, checked, json_of};
 use hastmon_cluster::procedure::Failure;
-use hastmon_cluster::rollout::apply::{Answer, Apply, Ask};
+use hastmon_cluster::rollout::sequence::{Answer, Apply, Ask};
 use hastmon_cluster::rollout::{GRACE, LOCK_TIME, Order, Standing, Standings, Step};
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Scope;

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use hastmon_cluster::procedure::Failure;
-use hastmon_cluster::rollout::apply::{Answer, Apply, Ask, Trial};
+use hastmon_cluster::rollout::sequence::{Answer, Apply, Ask, Trial};
 use hastmon_cluster::rollout::{GRACE, LOCK_TIME, Order, Report, Step, plan};
 use hastmon_core::wire::reply::{ReloadReply, SwitchoverReply};
 use hastmon_core::wire::request::Request;
