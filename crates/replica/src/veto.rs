@@ -85,7 +85,7 @@ impl Veto {
             hazard: Hazard::OtherSorting,
             stops: Stops::AllMoves,
             order: Order::Switchover,
-            why: "its indexes would miss rows until you run reindexdb --all".into(),
+            why: "its indexes would miss rows, unless you run reindexdb --all before clients write".into(),
             repair: "Use the same operating system as on the primary".into(),
         }
     }

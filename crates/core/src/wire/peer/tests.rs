@@ -336,7 +336,7 @@ fn veto_crosses_in_the_sentence_of_the_last_release() {
     use hastmon_replica::Veto;
     for (veto, sentence) in [
         (Veto::other_image("why"), "it has another image: why"),
-        (Veto::other_sorting(), "it sorts text differently: its indexes would miss rows until you run reindexdb --all"),
+        (Veto { why: "why".into(), ..Veto::other_sorting() }, "it sorts text differently: why"),
     ] {
         let takeover = Some(crate::reason::Reason::new(NoFailover::Vetoed, "for people"));
         let sent = Readiness { takeover, veto: Some(veto.clone()), ..Readiness::default() };
