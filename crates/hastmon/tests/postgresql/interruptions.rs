@@ -260,7 +260,7 @@ mod slow {
             job.signal(Signal::KILL);
             assert!(job.wait(Limits::PATIENT.command).is_some());
             db.site.hosts.heal();
-            let advice = "Do not use the old data on a, but run there: hastmonctl detach --undo db";
+            let advice = "Do not use the old data. Instead, run on a: hastmonctl detach --undo db";
             let explain =
                 |node| db.ctl(node, &["explain", "db"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
             for node in TWO_COPIES {

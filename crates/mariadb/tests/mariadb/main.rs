@@ -204,7 +204,8 @@ mod slow {
             bind(&cluster.nodes[index], "127.0.0.1");
             // A new helper reads the settings at once.
             cluster.nodes[index].replica = None;
-            cluster.until(index, |node| node.says(&format!("against its bind-address; run: {remedy}")));
+            let advice = format!("against its bind-address; run on {}: {remedy}", cluster.nodes[index].member().node);
+            cluster.until(index, |node| node.report.warnings.iter().any(|it| it.explanation().ends_with(&advice)));
         }
     }
 
