@@ -10,8 +10,12 @@ fn diverge(sql: &str) -> Option<Cluster> {
     let mut cluster = Cluster::running(2)?;
     cluster.prove();
     cluster.nodes[A].sql("CREATE SEQUENCE shop.numbers; CREATE TABLE shop.plain (n INT PRIMARY KEY) ENGINE=MyISAM");
+    // A test commit names the changed tables in `hastmon.changes`. Such an entry counts as a write, because it may be the
+    // only trace of one that has bypassed the log. None must be made after the fork.
+    cluster.prove();
     cluster.catch_up(B);
     cluster.set_waiting(&[]);
+    cluster.pause_proofs();
     cluster.nodes[B].is_on = false;
     cluster.nodes[B].sql("STOP SLAVE");
     cluster.nodes[A].sql(&format!("UPDATE hastmon.proof SET committed_at = committed_at + 1; {sql}"));
