@@ -30,12 +30,11 @@ impl Failback {
 }
 
 impl Supervisor {
-    /// Whether a planned move to `node` could do harm, although that node has asked for it. A new copy is in sync before its
-    /// server has been compared with this one.
+    /// Whether a planned move to `node` would do harm, although that node has asked for it.
     fn has_veto_against(&self, now: Instant, node: &str) -> bool {
         let theirs = self.shown_status(now, node).and_then(|status| status.report.as_ref());
         let (Some(own), Some(theirs)) = (self.copy_report(), theirs) else { return false };
-        theirs.audit.is_pending || theirs.veto.is_some() || super::veto::between(own, theirs).is_some()
+        theirs.veto.is_some() || super::veto::between(own, theirs).is_some()
     }
 
     /// Yields the lease to `node` if its priority `theirs` is at least as good and nothing prevents it.

@@ -731,16 +731,6 @@ fn no_failback_goes_to_a_server_that_sorts_differently() {
 }
 
 #[test]
-fn failback_waits_until_the_servers_have_been_compared() {
-    let mut cluster = Cluster::starting("witness", &format!("{DATABASE}\nnodes a b\nfailback on"), B);
-    for (is_pending, primary) in [(true, B), (false, A)] {
-        cluster.stores[A].audit.is_pending = is_pending;
-        assert!(cluster.run(60_000));
-        assert_eq!((cluster.primary(), cluster.members().len()), (Some(primary), 2));
-    }
-}
-
-#[test]
 fn primary_with_unlogged_writes_is_the_only_member_and_stays_despite_a_full_disk() {
     for mode in ["sync", "strict"] {
         let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication {mode}"));
